@@ -4,8 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io/fs"
-	"os"
 	"path/filepath"
 	"strings"
 	"unicode"
@@ -13,18 +11,14 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/internal/advice"
-	"github.com/blockhouse-san/blockhouse/internal/durable"
 	"github.com/blockhouse-san/blockhouse/internal/mountopt"
+	"github.com/blockhouse-san/blockhouse/internal/systemd"
 )
 
-// The location of this package's systemd units, and the name of the boot unit. The boot unit
-// attaches and mounts all disks that are recorded for boot. The mount units exist so that
+// bootUnit attaches and mounts all disks that are recorded for boot. The mount units exist so that
 // applications can depend on a directory (RequiresMountsFor), and so that the host shuts down in
 // the right order.
-const (
-	unitDir  = "/etc/systemd/system"
-	bootUnit = "blockhouse-disks.service"
-)
+const bootUnit = "blockhouse-disks.service"
 
 // Further units: followUnit and logoutUnit run while an operator has a disk attached, and the mount
 // unit of a GFS2 filesystem requires an instance of admitUnit.
@@ -36,6 +30,9 @@ const (
 
 // madeBy is the header of every file that this package generates for other software.
 const madeBy = "# Made by clusteradm disk attach"
+
+// units writes and removes this package's unit files.
+const units = systemd.Header(madeBy)
 
 const followText = madeBy + `, and removed with the last disk.
 [Unit]
@@ -110,9 +107,6 @@ Where=%[4]s
 Options=%[5]s
 `
 
-// hasSystemd reports whether this host was booted with systemd.
-func hasSystemd() bool { return exists("/run/systemd/system") }
-
 // enableAtBoot records a disk so that it is attached at every boot. On a host without systemd, the
 // init system must run "clusteradm disk attach --all".
 func (h *Host) enableAtBoot(ctx context.Context, w *Wish, d *Disk) error {
@@ -128,7 +122,7 @@ func (h *Host) enableAtBoot(ctx context.Context, w *Wish, d *Disk) error {
 			return err
 		}
 	}
-	if !hasSystemd() {
+	if !systemd.Booted() {
 		return nil
 	}
 	clustered := false
@@ -149,7 +143,7 @@ func (h *Host) writeBootUnits(ctx context.Context, w *Wish, clustered bool) erro
 	if err != nil {
 		return fmt.Errorf("set up attaching disks at boot: %w", err)
 	}
-	changed, err := writeUnit(bootUnit, fmt.Sprintf(bootText, program))
+	changed, err := units.Write(bootUnit, fmt.Sprintf(bootText, program))
 	if err != nil {
 		return err
 	}
@@ -161,24 +155,24 @@ func (h *Host) writeBootUnits(ctx context.Context, w *Wish, clustered bool) erro
 	if w.Mount == "" {
 		return nil
 	}
-	name, err := mountUnit(ctx, w.Mount)
+	name, err := systemd.MountUnit(ctx, w.Mount)
 	if err != nil {
 		return err
 	}
 	admitChanged := false
 	if clustered && !h.External {
-		if admitChanged, err = writeUnit(admitUnit, fmt.Sprintf(admitText, program)); err != nil {
+		if admitChanged, err = units.Write(admitUnit, fmt.Sprintf(admitText, program)); err != nil {
 			return err
 		}
 	}
-	if changed, err = writeUnit(name, h.mountUnitText(w, clustered)); err != nil || !changed && !admitChanged {
+	if changed, err = units.Write(name, h.mountUnitText(w, clustered)); err != nil || !changed && !admitChanged {
 		return err
 	}
-	return reload(ctx)
+	return systemd.Reload(ctx)
 }
 
-// mountUnitText returns the mount unit of a disk. systemd does not use our mount helper, so the
-// unit of a clustered GFS2 filesystem sets errors=panic itself. On a node, the unit also requires
+// mountUnitText returns the mount unit of a disk. Only the packages install our mount helper, so
+// the unit of a clustered GFS2 filesystem sets errors=panic itself. On a node, the unit also requires
 // the admission checks.
 func (h *Host) mountUnitText(w *Wish, clustered bool) string {
 	options, requires := mountOptions(w), ""
@@ -189,11 +183,8 @@ func (h *Host) mountUnitText(w *Wish, clustered bool) string {
 		admit := strings.Replace(admitUnit, "@", "@"+w.WWID, 1)
 		requires = "Requires=" + admit + "\nAfter=" + admit + "\n"
 	}
-	return fmt.Sprintf(mountText, w.Volume, bootUnit, byID(w.WWID), unitValue(w.Mount), unitValue(options), requires)
+	return fmt.Sprintf(mountText, w.Volume, bootUnit, byID(w.WWID), systemd.Value(w.Mount), systemd.Value(options), requires)
 }
-
-// unitValue escapes the specifiers that systemd would expand in the value of a setting.
-func unitValue(s string) string { return strings.ReplaceAll(s, "%", "%%") }
 
 // checkUnitValues refuses a mount point or mount options that a unit file cannot express, or that
 // mount(8) would split wrongly. It accepts the values that are stored in before, so that a disk which
@@ -225,7 +216,7 @@ func checkUnitValues(w, before *Wish) error {
 // startHostUnits writes and starts followUnit and logoutUnit. They need not be enabled, because
 // every boot attaches the disks again.
 func startHostUnits(ctx context.Context) error {
-	if !hasSystemd() {
+	if !systemd.Booted() {
 		return nil
 	}
 	program, err := clusteradm()
@@ -234,14 +225,14 @@ func startHostUnits(ctx context.Context) error {
 	}
 	changed := false
 	for name, text := range map[string]string{followUnit: followText, logoutUnit: logoutText} {
-		written, err := writeUnit(name, fmt.Sprintf(text, program))
+		written, err := units.Write(name, fmt.Sprintf(text, program))
 		if err != nil {
 			return err
 		}
 		changed = changed || written
 	}
 	if changed {
-		if err := reload(ctx); err != nil {
+		if err := systemd.Reload(ctx); err != nil {
 			return err
 		}
 	}
@@ -257,7 +248,7 @@ func startHostUnits(ctx context.Context) error {
 func (h *Host) UpdateUnits(ctx context.Context) error {
 	wishes, unread := h.Wishes()
 	err := errors.Join(unread, hideIface(ctx))
-	if len(wishes) == 0 || !hasSystemd() {
+	if len(wishes) == 0 || !systemd.Booted() {
 		return err
 	}
 	for _, w := range wishes {
@@ -292,76 +283,22 @@ func (h *Host) updateUnitsOf(ctx context.Context, w *Wish, was *runtimeRecord) (
 	return ensurePanic(ctx, d.Device, mountOn(dm, w.Mount), w.Options)
 }
 
-// mountUnit returns the name that systemd requires for the mount unit of dir.
-func mountUnit(ctx context.Context, dir string) (string, error) {
-	out, err := runTool(ctx, "systemd-escape", "--path", "--suffix=mount", dir)
-	if err != nil {
-		return "", fmt.Errorf("determine the mount unit name for %s: %w", dir, err)
-	}
-	return strings.TrimSpace(out), nil
-}
-
-// writeUnit writes a unit file and reports whether its contents changed. It refuses to overwrite a
-// file that this package did not generate.
-func writeUnit(name, text string) (changed bool, err error) {
-	path := filepath.Join(unitDir, name)
-	if old, err := os.ReadFile(path); err == nil && string(old) == text {
-		return false, nil
-	} else if err == nil && !strings.HasPrefix(string(old), madeBy) {
-		return false, fmt.Errorf("%s already exists and was not created by clusteradm", path)
-	}
-	if err := durable.WriteFile(path, []byte(text), 0o644); err != nil {
-		return false, fmt.Errorf("write a systemd unit: %w", err)
-	}
-	return true, nil
-}
-
-func reload(ctx context.Context) error {
-	if _, err := runTool(ctx, "systemctl", "daemon-reload"); err != nil {
-		return fmt.Errorf("reload systemd: %w", err)
-	}
-	return nil
-}
-
-// removeUnit removes a unit file if this package generated it, and reports whether it did so.
-func removeUnit(name string) (gone bool, err error) {
-	path := filepath.Join(unitDir, name)
-	old, err := os.ReadFile(path)
-	if errors.Is(err, fs.ErrNotExist) || err == nil && !strings.HasPrefix(string(old), madeBy) {
-		return false, nil
-	}
-	if err == nil {
-		err = os.Remove(path)
-	}
-	if err != nil {
-		return false, fmt.Errorf("remove a systemd unit: %w", err)
-	}
-	return true, nil
-}
-
 // removeMountUnit removes the mount unit of a disk, if there is one.
 func (h *Host) removeMountUnit(ctx context.Context, w *Wish) error {
-	if w.Mount == "" || !hasSystemd() {
+	if w.Mount == "" {
 		return nil
 	}
-	name, err := mountUnit(ctx, w.Mount)
-	if err != nil {
-		return err
-	}
-	if gone, err := removeUnit(name); err != nil || !gone {
-		return err
-	}
-	return reload(ctx)
+	return units.RemoveMount(ctx, w.Mount)
 }
 
 // removeHostUnits stops and removes the units that all disks share. During a shutdown it leaves
 // them, because systemd stops them only after the services, and the caller may be a service that is
 // stopping.
 func removeHostUnits(ctx context.Context) error {
-	if !hasSystemd() || !exists(filepath.Join(unitDir, bootUnit)) && !exists(filepath.Join(unitDir, followUnit)) {
+	if !systemd.Booted() || !exists(filepath.Join(systemd.UnitDir, bootUnit)) && !exists(filepath.Join(systemd.UnitDir, followUnit)) {
 		return nil
 	}
-	if state, _ := runTool(ctx, "systemctl", "is-system-running"); strings.TrimSpace(state) == "stopping" {
+	if systemd.Stopping(ctx) {
 		return nil
 	}
 	changed := false
@@ -375,7 +312,7 @@ func removeHostUnits(ctx context.Context) error {
 		// followUnit may be the caller, so it is stopped last and without waiting.
 		{followUnit, []string{"stop", "--no-block"}},
 	} {
-		if !exists(filepath.Join(unitDir, u.name)) {
+		if !exists(filepath.Join(systemd.UnitDir, u.name)) {
 			continue
 		}
 		if u.stop != nil {
@@ -383,7 +320,7 @@ func removeHostUnits(ctx context.Context) error {
 				return fmt.Errorf("stop %s: %w", u.name, err)
 			}
 		}
-		gone, err := removeUnit(u.name)
+		gone, err := units.Remove(u.name)
 		if err != nil {
 			return err
 		}
@@ -392,5 +329,5 @@ func removeHostUnits(ctx context.Context) error {
 	if !changed {
 		return nil
 	}
-	return reload(ctx)
+	return systemd.Reload(ctx)
 }

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/systemd"
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
 )
 
@@ -21,7 +22,7 @@ func TestSystemdAcceptsMountUnits(t *testing.T) {
 		if err := checkUnitValues(w, &Wish{}); err != nil {
 			t.Error(err)
 		}
-		name, err := mountUnit(t.Context(), dir)
+		name, err := systemd.MountUnit(t.Context(), dir)
 		if err != nil {
 			t.Fatal(err)
 		}

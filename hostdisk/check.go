@@ -11,6 +11,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/internal/advice"
+	"github.com/blockhouse-san/blockhouse/internal/mountdir"
 	"github.com/blockhouse-san/blockhouse/internal/openiscsi"
 )
 
@@ -113,7 +114,7 @@ func (h *Host) Check(ctx context.Context, c Cluster, volume string) (d Disk, fau
 		faults = append(faults, Fault{err.Error(), again})
 	}
 	if dir := was.Mount; dir != "" {
-		if deviceMountedOn(dir) == deviceNumber(dm) {
+		if mountdir.DeviceOn(dir) == deviceNumber(dm) {
 			d.Mount = dir
 			if up && lacksPanic(d.Device, mountOn(dm, dir), was.Options) {
 				faults = append(faults, Fault{"the GFS2 filesystem is mounted without errors=panic", again})

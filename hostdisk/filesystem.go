@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io/fs"
 	"os"
 	"path/filepath"
 	"slices"
@@ -15,6 +14,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/gfs/ondisk"
 	"github.com/blockhouse-san/blockhouse/internal/advice"
+	"github.com/blockhouse-san/blockhouse/internal/mountdir"
 	"github.com/blockhouse-san/blockhouse/internal/mountopt"
 	"github.com/blockhouse-san/blockhouse/internal/mounttable"
 	"github.com/blockhouse-san/blockhouse/internal/openiscsi"
@@ -94,16 +94,6 @@ func allMounts() []*mountinfo.Info { return mounttable.Parse(readTrimmed("/proc/
 // mountedNumber returns the device number of a mount as "major:minor".
 func mountedNumber(m *mountinfo.Info) string { return fmt.Sprintf("%d:%d", m.Major, m.Minor) }
 
-// deviceMountedOn returns the number of the device that is mounted on dir, or "" if there is none.
-func deviceMountedOn(dir string) (dev string) {
-	for _, m := range allMounts() {
-		if m.Mountpoint == dir {
-			dev = mountedNumber(m) // the last entry is the topmost mount
-		}
-	}
-	return dev
-}
-
 // mountpoint describes one mount of a disk: its directory, filesystem type and options.
 type mountpoint struct {
 	dir, kind string
@@ -123,22 +113,6 @@ func mountsOf(dev string) (out []mountpoint) {
 // shareable reports whether several hosts may mount this type of filesystem at the same time.
 func shareable(kind string) bool {
 	return slices.Contains([]string{"gfs2", "ocfs2", "iso9660", "squashfs", "erofs"}, kind)
-}
-
-// resolveDir resolves the symbolic links in dir, which yields the path that the kernel reports for
-// a mount there. The directory need not exist.
-func resolveDir(dir string) (string, error) {
-	rest := ""
-	for dir = filepath.Clean(dir); ; dir = filepath.Dir(dir) {
-		to, err := filepath.EvalSymlinks(dir)
-		if err == nil {
-			return filepath.Join(to, rest), nil
-		}
-		if !errors.Is(err, fs.ErrNotExist) || exists(dir) {
-			return "", err
-		}
-		rest = filepath.Join(filepath.Base(dir), rest)
-	}
 }
 
 // deviceNumber returns the device number of a disk in the format that mountinfo uses.
@@ -170,7 +144,7 @@ func (h *Host) mount(ctx context.Context, w *Wish, d *Disk, patient bool) error 
 	if err != nil {
 		return fmt.Errorf("mount %s: %w", w.Volume, err)
 	}
-	switch on := deviceMountedOn(w.Mount); {
+	switch on := mountdir.DeviceOn(w.Mount); {
 	case on != "" && on == deviceNumber(filepath.Base(to)):
 		return ensurePanic(ctx, d.Device, mountOn(filepath.Base(to), w.Mount), w.Options)
 	case on != "" && on == deviceNumber(overlayOf(wwidOfMap(filepath.Base(to)))):
@@ -260,7 +234,7 @@ func (h *Host) unmount(ctx context.Context, w *Wish, was *runtimeRecord, force b
 	if force {
 		failWithoutPath(ctx, was.WWID)
 	}
-	if dir == "" || deviceMountedOn(dir) != deviceNumber(dm) {
+	if dir == "" || mountdir.DeviceOn(dir) != deviceNumber(dm) {
 		if loggedIn(was.Target) {
 			h.thawUnmounted(thawCtx, dm, was.Options, force)
 		}

@@ -19,6 +19,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/gfs/mkfs"
 	"github.com/blockhouse-san/blockhouse/gfs/ondisk"
 	"github.com/blockhouse-san/blockhouse/internal/advice"
+	"github.com/blockhouse-san/blockhouse/internal/gfs2extend"
 	"github.com/blockhouse-san/blockhouse/internal/run"
 )
 
@@ -178,20 +179,11 @@ func readGFS2(device string) (has gfs2Facts, err error) {
 			has.Bytes = f.Device().Size()
 		}
 		if has.Journals, err = f.Journals(); err == nil {
-			has.journalMB, err = journalSizeMB(f)
+			has.journalMB, err = gfs2extend.JournalMB(f)
 		}
 		return err
 	})
 	return has, err
-}
-
-// journalSizeMB returns the size of the first journal in megabytes.
-func journalSizeMB(f *gfsfs.FS) (int, error) {
-	first, err := f.Journal(0)
-	if err != nil {
-		return 0, err
-	}
-	return int(first.Size >> 20), nil
 }
 
 // DirtyGFS2 reports whether the GFS2 filesystem on a device has a journal that must be replayed.

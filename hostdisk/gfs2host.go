@@ -3,10 +3,6 @@ package hostdisk
 import (
 	"cmp"
 	"context"
-	"errors"
-	"fmt"
-	"io"
-	"io/fs"
 	"os"
 	"slices"
 	"strings"
@@ -15,6 +11,8 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/internal/distro"
+	"github.com/blockhouse-san/blockhouse/internal/gfs2extend"
+	"github.com/blockhouse-san/blockhouse/internal/mountdir"
 )
 
 // Presence describes a disk as this host's kernel has it.
@@ -105,34 +103,22 @@ func CheckGFS2(ctx context.Context, wwid, dir string) (faults []Fault) {
 
 // checkMountPoint returns an error if a mount on dir would hide files or another filesystem.
 func checkMountPoint(wwid, dir string) error {
-	dir, err := resolveDir(dir)
-	if err != nil {
-		return fmt.Errorf("invalid mount point: %w", err)
+	if dm := mapOf(wwid); dm != "" {
+		return mountdir.Check(dir, deviceNumber(dm))
 	}
-	if on := deviceMountedOn(dir); on != "" {
-		if dm := mapOf(wwid); dm != "" && on == deviceNumber(dm) {
-			return nil
-		}
-		return fmt.Errorf("another filesystem is mounted on %s", dir)
+	return mountdir.Check(dir, "")
+}
+
+// ExtendGFS2 grows the mounted GFS2 filesystem of a disk to size bytes, and then adds journals of
+// journalMB megabytes until it has the given number. It leaves out what has been done already.
+// Every host that has the filesystem mounted must see a device of at least that size. If journalMB
+// is 0, the new journals get the size of the first one.
+func ExtendGFS2(volume, wwid string, size int64, journals, journalMB int) error {
+	point := Inspect(volume, wwid).Mount
+	if point == "" {
+		return api.Errorf(api.CodeConflict, "", "extend the filesystem on %s: it is not mounted", byID(wwid))
 	}
-	info, err := os.Stat(dir)
-	switch {
-	case errors.Is(err, fs.ErrNotExist):
-		return nil
-	case err != nil:
-		return err
-	case !info.IsDir():
-		return fmt.Errorf("%s is not a directory", dir)
-	}
-	f, err := os.Open(dir)
-	if err != nil {
-		return err
-	}
-	defer f.Close()
-	if _, err := f.Readdirnames(1); !errors.Is(err, io.EOF) {
-		return cmp.Or(err, fmt.Errorf("%s is not empty, and the mount would hide its files", dir))
-	}
-	return nil
+	return gfs2extend.Mounted(byID(wwid), point, size, journals, journalMB)
 }
 
 // Release is like Detach, but does nothing if this host's disk of that name has another WWID. It

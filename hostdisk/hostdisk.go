@@ -26,6 +26,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/internal/durable"
+	"github.com/blockhouse-san/blockhouse/internal/mountdir"
 	"github.com/blockhouse-san/blockhouse/internal/mountopt"
 )
 
@@ -387,7 +388,7 @@ func (h *Host) check(w *Wish) error {
 		return api.Errorf(api.CodeUsage, "", "invalid mount point %q: must be an absolute path other than /", w.Mount)
 	}
 	if w.Mount != "" {
-		dir, err := resolveDir(w.Mount)
+		dir, err := mountdir.Resolve(w.Mount)
 		if err != nil {
 			return api.Errorf(api.CodeUsage, "", "invalid mount point %q: %v", w.Mount, err)
 		}

@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/mountdir"
 	"github.com/blockhouse-san/blockhouse/internal/openiscsi"
 )
 
@@ -75,11 +76,11 @@ func TestMountPointsBehindSymlinks(t *testing.T) {
 		t.Fatal(err)
 	}
 	for in, want := range map[string]string{"srv": "data", "srv/new/db": "data/new/db", "data/../data/db/": "data/db"} {
-		if got, err := resolveDir(dir + "/" + in); err != nil || got != filepath.Join(dir, want) {
+		if got, err := mountdir.Resolve(dir + "/" + in); err != nil || got != filepath.Join(dir, want) {
 			t.Errorf("%s: %s, %v", in, got, err)
 		}
 	}
-	if got, err := resolveDir(filepath.Join(dir, "dangling/db")); err == nil {
+	if got, err := mountdir.Resolve(filepath.Join(dir, "dangling/db")); err == nil {
 		t.Errorf("a link to nowhere: %s", got)
 	}
 }

@@ -19,6 +19,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/internal/durable"
 	"github.com/blockhouse-san/blockhouse/internal/openiscsi"
+	"github.com/blockhouse-san/blockhouse/internal/systemd"
 	"github.com/blockhouse-san/blockhouse/internal/textfile"
 )
 
@@ -171,7 +172,7 @@ func (h *Host) ensureDaemons(ctx context.Context, g *api.DiskGrant) error {
 		if listens(s.socket) {
 			continue
 		}
-		if !hasSystemd() {
+		if !systemd.Booted() {
 			return api.Errorf(api.CodeRefused, "start "+s.unit, "%s is not running", s.unit)
 		}
 		h.log("starting %s", s.unit)
@@ -413,7 +414,7 @@ func probePortal(ctx context.Context, address string) string {
 
 // logout closes the sessions with a target and deletes its open-iscsi records.
 func (h *Host) logout(ctx context.Context, target string) error {
-	if len(sessions(target)) > 0 && !listens(iscsidSocket) && !hasSystemd() {
+	if len(sessions(target)) > 0 && !listens(iscsidSocket) && !systemd.Booted() {
 		return fmt.Errorf("log out of %s: iscsid is not running", target)
 	}
 	ctx, cancel := context.WithTimeout(ctx, logoutTime)

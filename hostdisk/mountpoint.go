@@ -9,37 +9,21 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/internal/advice"
+	"github.com/blockhouse-san/blockhouse/internal/mountdir"
 )
-
-// flagImmutable is FS_IMMUTABLE_FL, the attribute that chattr +i sets.
-const flagImmutable = 0x10
 
 func (h *Host) protect(w *Wish)   { h.setProtection(w, true) }
 func (h *Host) unprotect(w *Wish) { h.setProtection(w, false) }
 
 // setProtection sets or clears the immutable attribute of a mount point for which w.Protect is set.
-// It does nothing while a filesystem is mounted there, because it would change that filesystem's
-// root. A failure is only logged, because not every filesystem has the attribute.
+// A failure is only logged, because not every filesystem has the attribute.
 func (h *Host) setProtection(w *Wish, on bool) {
-	if !w.Protect || w.Mount == "" || deviceMountedOn(w.Mount) != "" {
+	if !w.Protect || w.Mount == "" {
 		return
 	}
-	if err := setImmutable(w.Mount, on); err != nil && !errors.Is(err, os.ErrNotExist) {
-		h.log("cannot change the immutable attribute of %s: %v", w.Mount, err)
+	if err := mountdir.Protect(w.Mount, on); err != nil {
+		h.log("%v", err)
 	}
-}
-
-func setImmutable(dir string, on bool) error {
-	f, err := os.OpenFile(dir, os.O_RDONLY|unix.O_DIRECTORY|unix.O_NOFOLLOW, 0)
-	if err != nil {
-		return err
-	}
-	defer f.Close()
-	flags, err := unix.IoctlGetUint32(int(f.Fd()), unix.FS_IOC_GETFLAGS)
-	if err != nil || on == (flags&flagImmutable != 0) {
-		return err
-	}
-	return unix.IoctlSetPointerInt(int(f.Fd()), unix.FS_IOC_SETFLAGS, int(flags^flagImmutable))
 }
 
 // CheckIdle returns an error if a process or another mount keeps the disk of a volume from being

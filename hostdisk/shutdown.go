@@ -9,6 +9,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/internal/durable"
+	"github.com/blockhouse-san/blockhouse/internal/systemd"
 )
 
 const (
@@ -44,7 +45,7 @@ TimeoutStopSec=6min
 // disconnect all disks while the network is still up. It is for hosts without clusteradm, and does
 // nothing without systemd.
 func (h *Host) PrepareShutdown(ctx context.Context, slice string) error {
-	if !hasSystemd() {
+	if !systemd.Booted() {
 		return nil
 	}
 	// systemd finds a new unit without a daemon-reload.
@@ -62,7 +63,7 @@ func (h *Host) PrepareShutdown(ctx context.Context, slice string) error {
 // CheckShutdown returns an error if a shutdown would leave the containers running after PrepareShutdown,
 // so that their last writes would be lost.
 func (h *Host) CheckShutdown(ctx context.Context, slice string) error {
-	if !hasSystemd() {
+	if !systemd.Booted() {
 		return unsafeShutdown("this host does not run systemd")
 	}
 	return checkSlice(ctx, slice)

@@ -1,4 +1,5 @@
-package hostdisk
+// Package gfs2extend grows a mounted GFS2 filesystem and adds journals to it.
+package gfs2extend
 
 import (
 	"errors"
@@ -14,15 +15,11 @@ import (
 	"github.com/blockhouse-san/blockhouse/gfs/mkfs"
 )
 
-// ExtendGFS2 grows the mounted GFS2 filesystem of a disk to size bytes, and then adds journals of
-// journalMB megabytes until it has the given number. It leaves out what has been done already.
-// Every host that has the filesystem mounted must see a device of at least that size. If journalMB
-// is 0, the new journals get the size of the first one.
-func ExtendGFS2(volume, wwid string, size int64, journals, journalMB int) (err error) {
-	point := Inspect(volume, wwid).Mount
-	if point == "" {
-		return api.Errorf(api.CodeConflict, "", "extend the filesystem on %s: it is not mounted", byID(wwid))
-	}
+// Mounted grows the GFS2 filesystem of a device that is mounted on point to size bytes, and then adds
+// journals of journalMB megabytes until it has the given number. It leaves out what has been done
+// already. Every host that has the filesystem mounted must see a device of at least that size. If
+// journalMB is 0, the new journals get the size of the first one.
+func Mounted(device, point string, size int64, journals, journalMB int) (err error) {
 	meta, closeMeta, err := grow.OpenMeta(point)
 	if err != nil {
 		return err
@@ -38,7 +35,7 @@ func ExtendGFS2(volume, wwid string, size int64, journals, journalMB int) (err e
 	}
 	defer unlock()
 
-	d, err := disk.OpenMounted(byID(wwid), point, true)
+	d, err := disk.OpenMounted(device, point, true)
 	if err != nil {
 		return fmt.Errorf("extend %s: %w", point, err)
 	}
@@ -74,7 +71,7 @@ func addMissingJournals(meta string, f *gfsfs.FS, missing, journalMB int) error 
 		return nil
 	}
 	if journalMB == 0 {
-		if journalMB, err = journalSizeMB(f); err != nil {
+		if journalMB, err = JournalMB(f); err != nil {
 			return err
 		}
 	}
@@ -93,3 +90,12 @@ type devicePrefix struct {
 }
 
 func (p devicePrefix) Size() int64 { return p.size }
+
+// JournalMB returns the size of the first journal in megabytes.
+func JournalMB(f *gfsfs.FS) (int, error) {
+	first, err := f.Journal(0)
+	if err != nil {
+		return 0, err
+	}
+	return int(first.Size >> 20), nil
+}
