@@ -66,7 +66,8 @@ type Device struct {
 	lost   atomic.Pointer[error]
 	taken  atomic.Pointer[error]
 	// near lists the paths of the disks on which the volume's group was last seen.
-	near atomic.Pointer[[]string]
+	near  atomic.Pointer[[]string]
+	guard writeGuard
 
 	mu struct {
 		sync.RWMutex // read-locked while I/O is in flight
@@ -334,6 +335,9 @@ func (d *Device) each(off, n int64, f func(disk *disks.Disk, at, where, n int64)
 // begin validates an I/O request. On success d.mu is read-locked, and the caller must unlock it
 // when the I/O has completed.
 func (d *Device) begin(ctx context.Context, off, n int64, write bool) error {
+	if write {
+		d.checkBeforeWrite(ctx)
+	}
 	d.mu.RLock()
 	err := ctx.Err()
 	switch {

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"os"
 	"testing"
+	"time"
 
 	"github.com/blockhouse-san/blockhouse/clvm/disks"
 	"github.com/blockhouse-san/blockhouse/clvm/groups"
@@ -44,6 +45,38 @@ func TestAVolumeIsConverted(t *testing.T) {
 	new(Watch).Look(t.Context(), []*Device{d})
 	if err := d.WriteAt(t.Context(), make([]byte, 512), 0, 0); !errors.Is(err, ErrTaken) {
 		t.Error(err)
+	}
+}
+
+// The first write after a reduction is refused, although no periodic check has run.
+func TestNoWriteFollowsAReduction(t *testing.T) {
+	t.Parallel()
+	for _, idle := range []bool{false, true} {
+		h := host(t)
+		volume(t, h, "v", meta.Request{Extents: 4})
+		d := opened(t, h, "v")
+		if idle { // the next write then vouches for the following ones
+			if err := os.Chtimes(lockDirOf(h.Locker), time.Time{}, time.Now().Add(-time.Hour)); err != nil {
+				t.Fatal(err)
+			}
+		}
+		var checks [2]*extentCheck
+		for i := range checks {
+			if err := d.WriteAt(t.Context(), make([]byte, 512), 3*65536, 0); err != nil {
+				t.Fatal(err)
+			}
+			checks[i] = d.guard.last
+		}
+		if idle && checks[0] != checks[1] {
+			t.Error("a write has read the metadata, although no command had run")
+		}
+		edit(t, h, "vg0", func(c *groups.Change) error {
+			c.LV("v").Segments[0].Extents = 2
+			return nil
+		})
+		if err := d.WriteAt(t.Context(), make([]byte, 512), 3*65536, 0); !errors.Is(err, ErrTaken) {
+			t.Errorf("idle %v: the write to a freed extent returns %v", idle, err)
+		}
 	}
 }
 
