@@ -28,6 +28,9 @@ const (
 	// ProblemFilesystemFstab means that a host's fstab makes systemd unmount a GFS2 filesystem whenever
 	// clusterd restarts.
 	ProblemFilesystemFstab ProblemCode = "filesystem.fstab"
+	// ProblemVolumeGroupUnlocked means that a LUN is served from a local volume group, where no lock keeps
+	// lvm2 from reducing or moving its logical volume.
+	ProblemVolumeGroupUnlocked ProblemCode = "node.unlocked-volume-group"
 	// ProblemLockspaceStalled means that a lockspace grants no locks, because a running member has not
 	// finished a membership change.
 	ProblemLockspaceStalled ProblemCode = "lockspace.stalled"

@@ -78,6 +78,7 @@ restart_control() {
 		! systemctl show --property=ActiveState clusterd.service | grep -qE '=(inactive|failed)'; then
 		# systemd would pass the restart on to a mount with x-systemd.requires, and stop its applications.
 		policy_allows restart && systemctl --job-mode=ignore-requirements try-restart clusterd.service >/dev/null || true
+		control start clusterd-lvm.service # that job mode also ignores the units that clusterd wants
 	else
 		control restart clusterd.service
 	fi
@@ -238,7 +239,7 @@ deb:postinstall:configure:* | rpm:postinstall:*)
 	;;
 deb:preremove:remove:* | rpm:preremove:0:)
 	# The services move away first, and the node stops before its binary is removed.
-	control stop clusterd-services.service clusterd.service
+	control stop clusterd-services.service clusterd-lvm.service clusterd.service
 	stop_workers
 	keep_firewalld_service
 	[ $format = deb ] || systemctl --no-reload disable clusterd.service >/dev/null || true

@@ -20,7 +20,7 @@ description: |-
 overrides:
   deb:
     recommends: [ca-certificates, passwd, open-iscsi]
-    suggests: [gfs2-utils, multipath-tools, fence-agents, fuse3, acl, nfs-kernel-server, samba, samba-vfs-modules, xfsprogs]
+    suggests: [gfs2-utils, lvm2, multipath-tools, fence-agents, fuse3, acl, nfs-kernel-server, samba, samba-vfs-modules, xfsprogs]
   rpm:
     # The scriptlets need these. Before version 244, systemd would stop the workers at each restart.
     depends: [/bin/sh, coreutils, grep, sed, shadow-utils, systemd >= 244]
@@ -36,12 +36,16 @@ contents:
   - {src: bin/clusteradm, dst: /usr/sbin/clusteradm, file_info: {mode: 0755}}
   - {src: bin/mkfs-gfs,   dst: /usr/sbin/mkfs-gfs,   file_info: {mode: 0755}}
   - {src: clusteradm,     dst: /usr/sbin/fsck-gfs,   type: symlink}
+  # gfs2-utils has no mount helper. This one leaves the filesystems of a corosync cluster to the kernel.
+  - {src: clusteradm,     dst: /usr/sbin/mount.gfs2, type: symlink}
   # cron and ordinary users do not have /usr/sbin in their PATH.
   - {src: ../sbin/clusteradm, dst: /usr/bin/clusteradm, type: symlink}
   - {src: packaging/clusterd.service, dst: /lib/systemd/system/clusterd.service, packager: deb, file_info: {mode: 0644}}
   - {src: packaging/clusterd.service, dst: /usr/lib/systemd/system/clusterd.service, packager: rpm, file_info: {mode: 0644}}
   - {src: packaging/clusterd-services.service, dst: /lib/systemd/system/clusterd-services.service, packager: deb, file_info: {mode: 0644}}
   - {src: packaging/clusterd-services.service, dst: /usr/lib/systemd/system/clusterd-services.service, packager: rpm, file_info: {mode: 0644}}
+  - {src: packaging/clusterd-lvm.service, dst: /lib/systemd/system/clusterd-lvm.service, packager: deb, file_info: {mode: 0644}}
+  - {src: packaging/clusterd-lvm.service, dst: /usr/lib/systemd/system/clusterd-lvm.service, packager: rpm, file_info: {mode: 0644}}
   - {src: packaging/ocf/systemd, dst: /usr/lib/ocf/resource.d/blockhouse/systemd, file_info: {mode: 0755}}
   - {src: packaging/modprobe.conf, dst: /lib/modprobe.d/blockhouse.conf, packager: deb, file_info: {mode: 0644}}
   - {src: packaging/modprobe.conf, dst: /usr/lib/modprobe.d/blockhouse.conf, packager: rpm, file_info: {mode: 0644}}

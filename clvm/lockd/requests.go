@@ -52,6 +52,8 @@ func init() { // avoids an initialization cycle with the handlers
 		"lock_lv":   {op: 7, do: retryOnce((*session).lockVolume)},
 		"vg_update": {op: 8, do: (*session).update},
 
+		"refresh_lv": {op: 24, do: (*session).refreshVolume},
+
 		"rename_vg_before": {op: 16, do: (*session).freeGroup},
 		"rename_vg_final":  {op: 17, do: nothing},
 		"busy_vg":          {op: 22, do: (*session).busyGroup},
@@ -68,9 +70,6 @@ func init() { // avoids an initialization cycle with the handlers
 		// These requests apply only to sanlock.
 		"enable_gl": {op: 10, do: refuse(invalid)}, "disable_gl": {op: 11, do: refuse(invalid)},
 		"kill_vg": {op: 20, do: refuse(cannot)}, "drop_vg": {op: 21, do: refuse(cannot)},
-		// This request would run commands on other hosts. When it is refused, LVM2 prompts the user
-		// to do that.
-		"refresh_lv": {op: 24, do: refuse(cannot)},
 	}
 }
 

@@ -51,7 +51,12 @@ type Options struct {
 	// MayShare returns an error if the existing local group of that name must not become a shared
 	// group. Nil allows it.
 	MayShare func(ctx context.Context, group string) error
-	Log      *zap.Logger
+	// Moving reports whether a pvmove of a volume has begun and not ended. Nil means that none has.
+	Moving func(ctx context.Context, group, volume string) bool
+	// Refresh gives the volume GROUP/VOLUME its new size on other hosts. If it is nil, lvm2 tells the
+	// user to do that.
+	Refresh func(ctx context.Context, volume string, hosts []string) error
+	Log     *zap.Logger
 }
 
 // Server serves the lock requests of LVM2.

@@ -81,7 +81,7 @@ func (v *volume) activate(ctx context.Context, mode dlm.Mode) response {
 	case l != nil:
 		return response{result: v.outcome(l.Convert(ctx, mode, dlm.NoQueue()))}
 	}
-	l, err := v.j.space.Lock(ctx, v.uuid, mode, dlm.Persistent(volumeOwner), dlm.NoQueue(), dlm.Note(v.note()))
+	l, err := v.lockForHost(ctx, mode)
 	if err != nil {
 		return response{result: v.outcome(err)}
 	}
@@ -92,6 +92,22 @@ func (v *volume) activate(ctx context.Context, mode dlm.Mode) response {
 		defer cancel()
 		_ = v.deactivate(short)
 	}}
+}
+
+// lockForHost takes a new lock for an activation. Each host on which a volume is active runs its unfinished
+// pvmove, and two would overwrite each other's data. Such a volume is therefore activated only while no other
+// host has it (SAFETY §5.26).
+func (v *volume) lockForHost(ctx context.Context, mode dlm.Mode) (*dlm.Lock, error) {
+	first := mode
+	if moving := v.se.s.o.Moving; mode == dlm.PR && moving != nil && moving(ctx, v.g.Name, v.name) {
+		first = dlm.EX
+	}
+	l, err := v.j.space.Lock(ctx, v.uuid, first, dlm.Persistent(volumeOwner), dlm.NoQueue(), dlm.Note(v.note()))
+	if err == nil && first != mode {
+		// A lock that stays exclusive is safe, and the next shared activation on this host converts it.
+		_ = l.Convert(ctx, mode, dlm.NoQueue())
+	}
+	return l, err
 }
 
 // activation is the lock that a command has taken to activate a volume.

@@ -47,6 +47,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/feature/claims"
 	"github.com/blockhouse-san/blockhouse/node/feature/filesystems"
 	"github.com/blockhouse-san/blockhouse/node/feature/volumebackup"
+	"github.com/blockhouse-san/blockhouse/node/feature/volumegroups"
 	"github.com/blockhouse-san/blockhouse/node/worker/locks"
 	"github.com/blockhouse-san/blockhouse/node/worker/nas"
 	"github.com/blockhouse-san/blockhouse/node/worker/services"
@@ -188,6 +189,18 @@ func root() *cobra.Command {
 				defer stop()
 				return filesystems.RunStep(ctx, args[0])
 			},
+		},
+		&cobra.Command{
+			Use:   volumegroups.MountWorker,
+			Short: "Activate and mount the GFS2 filesystems of /etc/fstab, and retry until each is mounted",
+			Args:  cobra.NoArgs,
+			RunE:  func(*cobra.Command, []string) error { return work(file, volumegroups.MountFstab) },
+		},
+		&cobra.Command{
+			Use:   volumegroups.DeactivateWorker,
+			Short: "Deactivate the unused logical volumes of shared volume groups during a shutdown",
+			Args:  cobra.NoArgs,
+			RunE:  func(*cobra.Command, []string) error { return work(file, volumegroups.Deactivate) },
 		},
 		&cobra.Command{
 			Use:   claims.UnmountWorker + " MAJOR:MINOR [CRASHED_NODE_ID...]",

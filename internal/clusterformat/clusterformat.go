@@ -32,4 +32,6 @@ const (
 	LockspaceStalls = 5
 	// MountSetup lets a host report the journals and the fstab line of a GFS2 mount.
 	MountSetup = 5
+	// LogicalVolumes allows managed filesystems on logical volumes, and their refresh on other hosts.
+	LogicalVolumes = 5
 )

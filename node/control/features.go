@@ -50,6 +50,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/feature/upgrade"
 	"github.com/blockhouse-san/blockhouse/node/feature/users"
 	"github.com/blockhouse-san/blockhouse/node/feature/volumebackup"
+	"github.com/blockhouse-san/blockhouse/node/feature/volumegroups"
 	"github.com/blockhouse-san/blockhouse/node/feature/volumes"
 	"github.com/blockhouse-san/blockhouse/node/feature/watch"
 )
@@ -119,6 +120,7 @@ func (m *member) makeFeatures() {
 	// Add a new feature to this list.
 	m.features.all = slices.Concat([]feature.Feature{
 		m.joins.Feature(),
+		volumegroups.New(deps),
 		addressFeature(deps, m.addresses, m.netChecks),
 		quorum.NewVoting(deps, m.disk),
 		m.partitions.Feature(),

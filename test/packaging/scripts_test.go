@@ -33,12 +33,12 @@ var managers = []manager{
 		state:     dpkg + `-s blockhouse | grep -E '^(Status|Version):'; ` + dpkg + "--verify blockhouse",
 		installed: "deb-systemd-invoke start clusterd.service\n",
 		upgraded:  "deb-systemd-invoke restart clusterd.service\n",
-		removed:   "deb-systemd-invoke stop clusterd-services.service clusterd.service\n"},
+		removed:   "deb-systemd-invoke stop clusterd-services.service clusterd-lvm.service clusterd.service\n"},
 	{format: "rpm", install: rpm + `-U "$2"`, remove: rpm + "-e blockhouse",
 		state:     `rpm --root "$1" --dbpath /var/lib/rpm -q blockhouse; ` + rpm + "--verify blockhouse",
 		installed: "systemctl --no-reload enable clusterd.service\nsystemctl start clusterd.service\n",
 		upgraded:  "systemctl try-restart clusterd.service\n",
-		removed: "systemctl stop clusterd-services.service clusterd.service\n" +
+		removed: "systemctl stop clusterd-services.service clusterd-lvm.service clusterd.service\n" +
 			"systemctl --no-reload disable clusterd.service\n"},
 }
 

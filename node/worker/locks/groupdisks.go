@@ -4,9 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
+
+	"go.uber.org/zap"
 
 	"github.com/blockhouse-san/blockhouse/clvm/groups"
+	"github.com/blockhouse-san/blockhouse/internal/sharedlv"
 	machine "github.com/blockhouse-san/blockhouse/node/kernelstate"
 )
 
@@ -39,28 +41,40 @@ func (l *lvm) uses(ctx context.Context, group string, data bool) error {
 // disksOf returns the disks of a volume group. Disks that cannot be examined count as foreign. The
 // result seen is false if no visible disk belongs to the group.
 func disksOf(group string) (on machine.Disks, seen bool) {
-	unknown := machine.Disks{Others: true}
-	h, _, err := groups.FromEnv(os.Getenv).Host()
-	if err != nil {
-		return unknown, true
-	}
-	h.Search.MayLack = true // a missing listed device does not affect groups on other devices
-	found, err := h.Search.Find()
-	if err != nil {
-		return unknown, true
-	}
-	inv := groups.Scan(found, false)
-	defer inv.Close()
-	g, err := inv.Group(group)
-	if err != nil || len(g.Missing) > 0 || len(g.PVs) == 0 {
-		return unknown, !errors.Is(err, groups.ErrNotFound)
-	}
-	for _, p := range g.PVs {
-		d, err := machine.DisksOf(p.Path)
-		if err != nil {
-			return unknown, true
+	err := sharedlv.WithGroup(group, func(g *groups.Group) error {
+		if len(g.Missing) > 0 || len(g.PVs) == 0 {
+			return groups.ErrMissing
 		}
-		on.Add(d)
+		for _, p := range g.PVs {
+			d, err := machine.DisksOf(p.Path)
+			if err != nil {
+				return err
+			}
+			on.Add(d)
+		}
+		return nil
+	})
+	if err != nil {
+		return machine.Disks{Others: true}, !errors.Is(err, groups.ErrNotFound)
 	}
 	return on, true
+}
+
+// moving implements lockd.Options.Moving.
+func (l *lvm) moving(ctx context.Context, group, volume string) bool {
+	moves := make(chan bool, 1)
+	go func() { // a disk may hang, and the command must remain cancelable
+		facts, err := sharedlv.Name{Group: group, Volume: volume}.Read()
+		if err != nil { // a refusal would take the volume from every host but one
+			l.log.Warn("cannot check whether a logical volume is being moved", zap.String("group", group),
+				zap.String("volume", volume), zap.Error(err))
+		}
+		moves <- facts.Moving
+	}()
+	select {
+	case moving := <-moves:
+		return moving
+	case <-ctx.Done():
+		return true
+	}
 }

@@ -19,6 +19,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/config"
 	"github.com/blockhouse-san/blockhouse/dlm"
 	"github.com/blockhouse-san/blockhouse/internal/textfile"
+	"github.com/blockhouse-san/blockhouse/node/ipc"
 	machine "github.com/blockhouse-san/blockhouse/node/kernelstate"
 )
 
@@ -44,7 +45,7 @@ func (l *lvm) run(ctx context.Context) {
 	o := lockd.Options{
 		DLM: filepath.Join(l.cfg.RunDir, dlm.SocketName), Node: s.Node, Cluster: s.Cluster,
 		State: filepath.Join(l.cfg.DataDir, machine.GroupsFile), Uses: l.uses, Active: machine.ActiveIn, Log: l.log,
-		Inactive: inactive, MayShare: l.mayShare,
+		Inactive: inactive, MayShare: l.mayShare, Moving: l.moving, Refresh: l.refresh,
 	}
 
 	failed := ""
@@ -138,6 +139,14 @@ func (l *lvm) mayShare(ctx context.Context, group string) error {
 		}
 	}
 	return nil
+}
+
+// refresh implements lockd.Options.Refresh.
+func (l *lvm) refresh(ctx context.Context, volume string, hosts []string) error {
+	c := api.Dial(l.cfg.Socket())
+	defer c.Close()
+	_, err := api.Post[api.Done](ctx, c, ipc.PathRefreshHosts, ipc.RefreshRequest{Volume: volume, Hosts: hosts})
+	return err
 }
 
 // lvmLocksEnabled reports whether lvm.conf enables clusterd's locks. It returns false if the file

@@ -1,0 +1,81 @@
+package sharedlv
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"strings"
+
+	"github.com/blockhouse-san/blockhouse/internal/run"
+)
+
+// lvm2 runs a command of lvm2. Its error has the command's own complaint.
+func lvm2(ctx context.Context, args ...string) error {
+	r, err := run.Program{Args: append([]string{"lvm"}, args...), Truncate: true,
+		Env: append(os.Environ(), "LVM_SUPPRESS_FD_WARNINGS=1")}.Run(ctx)
+	if err == nil {
+		return nil
+	}
+	if complaint := strings.Join(strings.Fields(r.Stderr), " "); complaint != "" && !r.Stopped {
+		return fmt.Errorf("%s: %.300s", args[0], complaint)
+	}
+	return fmt.Errorf("%s: %w", args[0], err)
+}
+
+// StartGroup starts the lockspace of the volume's group on this host, unless it is started.
+func (n Name) StartGroup(ctx context.Context) error {
+	return lvm2(ctx, "vgchange", "--lockstart", n.Group)
+}
+
+// Create creates the volume with a tag, wipes old signatures, and activates it exclusively.
+func (n Name) Create(ctx context.Context, size int64, tag string) error {
+	return lvm2(ctx, "lvcreate", "--yes", "-aey", "--addtag", tag, "--name", n.Volume, "--size", fmt.Sprintf("%db", size), n.Group)
+}
+
+// RemoveTag removes a tag from the volume.
+func (n Name) RemoveTag(ctx context.Context, tag string) error {
+	return lvm2(ctx, "lvchange", "--deltag", tag, n.String())
+}
+
+// ActivateShared activates the volume so that other hosts can activate it too.
+func (n Name) ActivateShared(ctx context.Context) error {
+	err := n.activate(ctx, "-asy")
+	if err == nil || ctx.Err() != nil {
+		return err
+	}
+	if facts, _ := n.Read(); facts.Moving {
+		return fmt.Errorf("only one host can use %s until its pvmove has ended; to resume the move, run pvmove on that host: %w", n, err)
+	}
+	return err
+}
+
+// ActivateExclusively activates the volume, and fails if it is active on another host.
+func (n Name) ActivateExclusively(ctx context.Context) error { return n.activate(ctx, "-aey") }
+
+func (n Name) activate(ctx context.Context, mode string) error {
+	if err := lvm2(ctx, "lvchange", mode, n.String()); err != nil {
+		return err
+	}
+	if n.Device().Size == 0 {
+		return fmt.Errorf("lvchange has skipped %s, because of its activation skip flag or the volume_list of lvm.conf", n)
+	}
+	return nil
+}
+
+// Deactivate deactivates the volume on this host.
+func (n Name) Deactivate(ctx context.Context) error { return lvm2(ctx, "lvchange", "-an", n.String()) }
+
+// Refresh gives the active volume the size that its group's metadata has.
+func (n Name) Refresh(ctx context.Context) error {
+	return lvm2(ctx, "lvchange", "--refresh", n.String())
+}
+
+// Extend grows the volume to at least size bytes. The other hosts keep the old size until they call Refresh.
+func (n Name) Extend(ctx context.Context, size int64) error {
+	return lvm2(ctx, "lvextend", "--lockopt", "skiplv", "--size", fmt.Sprintf("%db", size), n.String())
+}
+
+// DeactivateUnused deactivates the volumes of a group on this host. It returns an error if one of them is open.
+func DeactivateUnused(ctx context.Context, group string) error {
+	return lvm2(ctx, "lvchange", "-an", group)
+}

@@ -1,0 +1,57 @@
+package sharedlv
+
+import (
+	"os"
+	"slices"
+
+	"github.com/blockhouse-san/blockhouse/clvm/groups"
+	"github.com/blockhouse-san/blockhouse/clvm/meta"
+)
+
+// WithGroup reads a volume group from the disks that lvm.conf allows, and calls use while they are open. It
+// takes no lock, because a change replaces the metadata atomically.
+func WithGroup(name string, use func(*groups.Group) error) error {
+	h, _, err := groups.FromEnv(os.Getenv).Host()
+	if err != nil {
+		return err
+	}
+	h.Search.MayLack = true // a missing listed device does not affect groups on other devices
+	found, err := h.Search.Find()
+	if err != nil {
+		return err
+	}
+	inv := groups.Scan(found, false)
+	defer inv.Close()
+	g, err := inv.Group(name)
+	if err != nil {
+		return err
+	}
+	return use(g)
+}
+
+// Facts is what the metadata of its group says about a logical volume. Sizes are in bytes.
+type Facts struct {
+	Shared bool  // Shared is set if the group uses cluster locks.
+	Free   int64 // Free is the unallocated space of the group.
+	Size   int64 // Size is 0 if the group has no such volume.
+	Tags   []string
+	Moving bool // Moving is set from the start of a pvmove to its end, even if it was interrupted.
+}
+
+// Read returns the facts about the volume. It returns an error only if the group cannot be read.
+func (n Name) Read() (f Facts, err error) {
+	err = WithGroup(n.Group, func(g *groups.Group) error {
+		extent := int64(g.ExtentSize * meta.SectorSize)
+		f.Shared = g.Shared()
+		free, err := g.Free()
+		for _, r := range free {
+			f.Free += int64(r.Extents) * extent
+		}
+		if i := slices.IndexFunc(g.LVs, func(v *meta.LV) bool { return v.Name == n.Volume }); i >= 0 {
+			v := g.LVs[i]
+			f.Size, f.Tags, f.Moving = int64(v.Extents())*extent, v.Tags, v.Is("LOCKED")
+		}
+		return err
+	})
+	return f, err
+}

@@ -1,0 +1,179 @@
+package volumegroups
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/google/uuid"
+	"go.uber.org/zap"
+
+	"github.com/blockhouse-san/blockhouse/clvm/groups"
+	"github.com/blockhouse-san/blockhouse/clvm/lockd"
+	"github.com/blockhouse-san/blockhouse/config"
+	"github.com/blockhouse-san/blockhouse/dlm/dlmc"
+	"github.com/blockhouse-san/blockhouse/gfs/ondisk"
+	"github.com/blockhouse-san/blockhouse/internal/env"
+	"github.com/blockhouse-san/blockhouse/internal/fstab"
+	"github.com/blockhouse-san/blockhouse/internal/mountdir"
+	"github.com/blockhouse-san/blockhouse/internal/retry"
+	"github.com/blockhouse-san/blockhouse/internal/run"
+	"github.com/blockhouse-san/blockhouse/internal/sharedlv"
+	"github.com/blockhouse-san/blockhouse/internal/systemd"
+	"github.com/blockhouse-san/blockhouse/node/kernelstate"
+)
+
+// The subcommands of "clusterd worker" that clusterd-lvm.service runs.
+const (
+	MountWorker      = "mount-fstab"
+	DeactivateWorker = "deactivate-volumes"
+)
+
+// The pause after a failed mount doubles within these limits. systemd waits 90 s for a device.
+const (
+	minPause = time.Second
+	maxPause = 8 * time.Second
+)
+
+// MountFstab implements MountWorker. It returns when each GFS2 filesystem that fstab mounts at boot has been
+// mounted once. lvm2 activates no volume of a shared group by itself, and systemd never repeats a mount that has
+// failed, for example without quorum.
+func MountFstab(ctx context.Context, cfg config.Config, log *zap.Logger) error {
+	var wg sync.WaitGroup
+	for _, e := range bootEntries() {
+		wg.Go(func() {
+			for attempt, logged := 0, ""; ; attempt++ {
+				err := mountEntry(ctx, cfg.DataDir, e.Dir)
+				if err == nil || ctx.Err() != nil {
+					return
+				}
+				if err.Error() != logged {
+					logged = err.Error()
+					log.Warn("cannot mount a filesystem of fstab yet", zap.String("directory", e.Dir), zap.Error(err))
+				}
+				if (env.Real{}).Sleep(ctx, retry.Delay(minPause, maxPause, attempt)) != nil {
+					return
+				}
+			}
+		})
+	}
+	wg.Wait()
+	return nil
+}
+
+// bootEntries returns the GFS2 filesystems that fstab mounts at boot.
+func bootEntries() []fstab.Entry {
+	return slices.DeleteFunc(fstab.Read("/"), func(e fstab.Entry) bool { return e.Type != "gfs2" || e.Has("noauto") || e.Has("bind") })
+}
+
+// mountEntry activates and mounts the filesystem of dir, unless that is no longer needed.
+func mountEntry(ctx context.Context, dataDir, dir string) error {
+	all := bootEntries() // the administrator may have corrected the line
+	i := slices.IndexFunc(all, func(e fstab.Entry) bool { return e.Dir == dir })
+	if i < 0 || mountdir.DeviceOn(dir) != "" || dlmc.ControldRuns() {
+		return nil
+	}
+	e := all[i]
+	if !deviceExists(ctx, e.Source) {
+		started, err := startedGroups(dataDir)
+		if err != nil {
+			return err
+		}
+		lv, err := volumeOf(e.Source, started)
+		if err == nil {
+			err = lv.ActivateShared(ctx)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	if e.Has("x-systemd.automount") {
+		return nil
+	}
+	resolved, err := mountdir.Resolve(dir) // systemd names the unit after this path
+	if err == nil {
+		_, err = run.Output(ctx, "systemctl", "start", "--", resolved)
+	}
+	return err
+}
+
+func deviceExists(ctx context.Context, source string) bool {
+	if filepath.IsAbs(source) {
+		_, err := os.Stat(source)
+		return err == nil
+	}
+	_, err := run.Output(ctx, "findfs", source)
+	return err == nil
+}
+
+// startedGroups returns the shared volume groups whose lockspaces clusterd starts on this host.
+func startedGroups(dataDir string) ([]lockd.Started, error) {
+	all, err := lockd.ReadStarted(filepath.Join(dataDir, kernelstate.GroupsFile))
+	return slices.DeleteFunc(all, func(g lockd.Started) bool { return g.Name == "" }), err
+}
+
+// volumeOf returns the logical volume of a started group that the source of an fstab line refers to.
+func volumeOf(source string, started []lockd.Started) (sharedlv.Name, error) {
+	source = strings.NewReplacer("/dev/disk/by-uuid/", "UUID=", "/dev/disk/by-label/", "LABEL=",
+		"/dev/disk/by-id/dm-name-", "/dev/mapper/", `"`, "").Replace(source)
+	var found []sharedlv.Name
+	var unread error
+	for _, g := range started {
+		if lv, err := sharedlv.Parse(source); err == nil && lv.Group == g.Name {
+			return lv, nil
+		}
+		if strings.Contains(source, "=") {
+			unread = errors.Join(unread, sharedlv.WithGroup(g.Name, func(g *groups.Group) error {
+				found = append(found, volumesWithTag(g, source)...)
+				return nil
+			}))
+		}
+	}
+	switch len(found) {
+	case 0:
+		return sharedlv.Name{}, errors.Join(fmt.Errorf("%s does not exist, and is in no shared volume group that was started "+
+			"with vgchange --lockstart", source), unread)
+	case 1:
+		return found[0], nil
+	}
+	return sharedlv.Name{}, fmt.Errorf("both %s and %s have %s; name the device in /etc/fstab", found[0], found[1], source)
+}
+
+// volumesWithTag returns the volumes of a group that contain GFS2 with a tag, which is UUID=… or LABEL=….
+func volumesWithTag(g *groups.Group, tag string) (found []sharedlv.Name) {
+	sector := make([]byte, 512)
+	for _, v := range g.LVs {
+		if _, err := (&groups.Change{Group: g}).Data(v).ReadAt(sector, ondisk.SBOffset); err != nil {
+			continue // only a linear or striped volume can be read while it is inactive
+		}
+		sb, _, err := ondisk.ReadSuperblock(sector)
+		if err == nil && (tag == "UUID="+uuid.UUID(sb.UUID).String() || tag == "LABEL="+ondisk.CString(sb.LockTable[:])) {
+			found = append(found, sharedlv.Name{Group: g.Name, Volume: v.Name})
+		}
+	}
+	return found
+}
+
+// Deactivate implements DeactivateWorker. During a shutdown, it deactivates the unused volumes of the shared
+// groups. A host that stopped with an active volume would keep its lock, and would have to be fenced.
+func Deactivate(ctx context.Context, cfg config.Config, _ *zap.Logger) error {
+	if !systemd.Stopping(ctx) {
+		return nil
+	}
+	started, err := startedGroups(cfg.DataDir)
+	failures := make([]error, len(started))
+	var wg sync.WaitGroup
+	for i, g := range started {
+		if active, _ := kernelstate.ActiveIn(g); len(active) > 0 { // the stop of clusterd reports what remains
+			wg.Go(func() { failures[i] = sharedlv.DeactivateUnused(ctx, g.Name) })
+		}
+	}
+	wg.Wait()
+	return errors.Join(append(failures, err)...)
+}
