@@ -24,7 +24,9 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/cli/internal/getopt"
+	"github.com/blockhouse-san/blockhouse/dlm/dlmc"
 	"github.com/blockhouse-san/blockhouse/gfs/disk"
+	"github.com/blockhouse-san/blockhouse/internal/systemd"
 )
 
 // Opener opens a URL target such as iscsi://host/iqn/lun.
@@ -49,12 +51,15 @@ type App struct {
 
 	name      string // name is that of the running command.
 	confirmed bool   // confirmed is set by --even-if-mounted.
+	patient   bool   // patient makes a mount wait until the cluster admits it.
+	// foreignLocks reports whether other software controls the kernel's lock manager. It may be nil.
+	foreignLocks func() bool
 }
 
 // newApp returns an App for this machine, without streams.
 func newApp() *App {
 	a := &App{Openers: defaultOpeners(), Now: time.Now, Status: clusterStatus, Mount: unix.Mount, Unmount: unix.Unmount,
-		RunDir: filepath.Dir(socket()), Socket: socket()}
+		RunDir: filepath.Dir(socket()), Socket: socket(), patient: systemd.InMountUnit(), foreignLocks: dlmc.ControldRuns}
 	if os.Getenv("BLOCKHOUSE_SOCKET") == "" {
 		a.NodeFile = "/var/lib/blockhouse/node.json"
 	}

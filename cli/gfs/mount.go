@@ -18,6 +18,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/internal/diskclaim"
 	"github.com/blockhouse-san/blockhouse/internal/env"
+	"github.com/blockhouse-san/blockhouse/internal/run"
 	"github.com/blockhouse-san/blockhouse/internal/version"
 )
 
@@ -41,7 +42,8 @@ options, checks that this host may currently mount a cluster filesystem, and mou
 with the kernel's gfs2 driver. To bypass the helper, use mount -i -t gfs2.
 
 Without quorum, lockproto=lock_nolock needs the option even-if-mounted, which confirms
-that no node uses the device.
+that no node uses the device. On a host of a corosync cluster, where dlm_controld runs,
+the helper checks nothing.
 `
 
 // mountHelper implements /sbin/mount.gfs and /sbin/mount.gfs2. The calling convention is described
@@ -86,6 +88,9 @@ func (a *App) mountHelper(ctx context.Context, name string, args []string) int {
 		fmt.Fprintf(a.Err, mountHelp, name)
 		return mountUsage
 	}
+	if name == "mount.gfs2" && a.foreignLocks != nil && a.foreignLocks() {
+		return a.mountForeign(ctx, args)
+	}
 	options := strings.Split(strings.Join(text, ","), ",")
 	a.confirmed = a.confirmed || slices.Contains(options, evenMounted)
 	options = slices.DeleteFunc(options, func(o string) bool { return o == evenMounted })
@@ -103,6 +108,17 @@ func (a *App) mountHelper(ctx context.Context, name string, args []string) int {
 		return mountFail
 	}
 	return 0
+}
+
+// mountForeign passes a mount to the kernel unchanged, because other software controls this host's locks.
+func (a *App) mountForeign(ctx context.Context, args []string) int {
+	r, err := run.Program{Args: append([]string{"mount", "-i", "-t", "gfs2"}, args...), Stdout: a.Out, Stderr: a.Err,
+		KeepLocale: true}.Run(ctx)
+	if r.Exit < 0 {
+		fmt.Fprintf(a.Err, "mount.gfs2: run mount: %v\n", err)
+		return mountFail
+	}
+	return r.Exit
 }
 
 // dlmWaitTimeout is how long a mount waits for a newly started clusterd to take control of the
@@ -211,7 +227,7 @@ func (a *App) mayMount(ctx context.Context, dev string, m *tool.MountArgs, share
 		return a.takeClaim(ctx, q, use)
 	}
 	*shared = sharedMount{device: dev, table: table, spectator: spectator || norecovery}
-	if err := a.mayJoin(ctx, shared); err != nil {
+	if err := a.awaitJoin(ctx, shared, say); err != nil {
 		return nil, err
 	}
 	if err := a.checkBefore(ctx, shared); err != nil {
@@ -230,6 +246,26 @@ func (a *App) mayMount(ctx context.Context, dev string, m *tool.MountArgs, share
 	return a.takeClaim(ctx, q, diskUse{clustered: true})
 }
 
+// passing marks a refusal that ends without an operator, as during the start of a cluster.
+type passing struct{ error }
+
+// awaitJoin is like mayJoin, but in a mount unit it waits while the refusal may pass, because systemd would
+// give up the mount and the applications that need it. The timeout of the unit ends the wait.
+func (a *App) awaitJoin(ctx context.Context, m *sharedMount, say func(format string, x ...any)) error {
+	for told := false; ; told = true {
+		err := a.mayJoin(ctx, m)
+		if !errors.As(err, new(passing)) || !a.patient {
+			return err
+		}
+		if !told {
+			say("waiting, because %v", err)
+		}
+		if (env.Real{}).Sleep(ctx, time.Second) != nil {
+			return err
+		}
+	}
+}
+
 // mayJoin checks with clusterd whether this node may mount a filesystem with this lock table.
 // Without this check, the filesystem could hang or two clusters could write to it. It sets m.node.
 func (a *App) mayJoin(ctx context.Context, m *sharedMount) error {
@@ -243,8 +279,8 @@ func (a *App) mayJoin(ctx context.Context, m *sharedMount) error {
 	defer cancel()
 	st, err := a.Status(ctx)
 	if err != nil {
-		return refuse("systemctl start clusterd (in a corosync cluster, use mount -i -t gfs2 ...)",
-			"%s belongs to cluster %s, but clusterd on this host does not respond: %v", dev, cluster, err)
+		return passing{refuse("systemctl start clusterd; in a corosync cluster, start dlm_controld",
+			"%s belongs to cluster %s, but clusterd on this host does not respond: %v", dev, cluster, err)}
 	}
 	if st.Health == api.HealthUninit {
 		return refuse("clusteradm join HOST:PORT", "%s belongs to cluster %s, but this host has not joined a cluster",
@@ -256,8 +292,8 @@ func (a *App) mayJoin(ctx context.Context, m *sharedMount) error {
 				"if no host in %s still uses the filesystem, change its lock table", dev, cluster, st.Cluster, cluster)
 	}
 	if st.Stale || !st.Quorum.Quorate {
-		return refuse("clusteradm quorum show",
-			"cluster %s has no quorum on this host, so it is unknown which other nodes write to %s", cluster, dev)
+		return passing{refuse("clusteradm quorum show",
+			"cluster %s has no quorum on this host, so it is unknown which other nodes write to %s", cluster, dev)}
 	}
 	state := api.NodeUnknown
 	for _, n := range st.Nodes {
@@ -266,17 +302,17 @@ func (a *App) mayJoin(ctx context.Context, m *sharedMount) error {
 		}
 	}
 	if state != api.NodeOnline {
-		return refuse(advice.Run("node show %s", st.Node), "this host (%s) is %s in cluster %s, but must be online",
-			st.Node, state, cluster)
+		return passing{refuse(advice.Run("node show %s", st.Node), "this host (%s) is %s in cluster %s, but must be online",
+			st.Node, state, cluster)}
 	}
 	m.node = st.Node
-	a.warnInitiators(&st)
 	if len(st.Fences) > 0 {
 		f := st.Fences[0]
-		return refuse("clusteradm fence list",
+		return passing{refuse("clusteradm fence list",
 			"node %s is lost and not yet fenced, so it may still write to %s; fencing is waiting for %s", f.Node, dev,
-			f.Waiting)
+			f.Waiting)}
 	}
+	a.warnInitiators(&st)
 	return nil
 }
 

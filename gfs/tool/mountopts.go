@@ -38,13 +38,15 @@ var vfs = map[string]struct {
 	"relatime": {unix.MS_RELATIME, true}, "norelatime": {unix.MS_RELATIME, false},
 	"strictatime": {unix.MS_STRICTATIME, true}, "nostrictatime": {unix.MS_STRICTATIME, false},
 	"lazytime": {unix.MS_LAZYTIME, true}, "nolazytime": {unix.MS_LAZYTIME, false},
+	"nosymfollow": {unix.MS_NOSYMFOLLOW, true}, "symfollow": {unix.MS_NOSYMFOLLOW, false},
+	"iversion": {unix.MS_I_VERSION, true}, "noiversion": {unix.MS_I_VERSION, false},
 	"silent": {unix.MS_SILENT, true}, "loud": {unix.MS_SILENT, false},
 }
 
 // userland lists the options that mount(8) and fstab understand but the kernel does not.
 var userland = map[string]bool{"defaults": true, "auto": true, "noauto": true, "user": true, "users": true,
 	"nouser": true, "owner": true, "group": true, "_netdev": true, "nofail": true, "comment": true, "loop": true,
-	"mand": true, "nomand": true}
+	"mand": true, "nomand": true, "seclabel": true} // a remount repeats seclabel from the kernel's table
 
 // kernel maps the options of the kernel's gfs2 to the values they accept: "" for none, "text",
 // "number", or a list of allowed words.
