@@ -19,7 +19,7 @@ type unclean struct {
 // the refusal for status, which would otherwise advise starting a node that is already running.
 func (jo *Joins) refuseUnclean(q *admission) error {
 	found := slices.DeleteFunc(append(slices.Clone(q.Proof.Found), q.ProofError), func(s string) bool { return s == "" })
-	why := api.Errorf(api.CodeRefused, "release these resources on "+q.Node+", or reboot it",
+	why := api.Errorf(api.CodeRefused, "release these resources on "+q.Node+", or run systemctl reboot there",
 		"%s was evicted and cannot rejoin while its kernel still holds: %s",
 		q.Node, cmp.Or(strings.Join(found, "; "), "unknown resources"))
 	jo.adm.mu.Lock()

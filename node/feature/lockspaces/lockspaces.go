@@ -39,7 +39,8 @@ type lockspaces struct {
 func New(n feature.Deps) feature.Feature {
 	lo := &lockspaces{Deps: n, mounts: mountWatch{root: "/", runDir: n.Config.RunDir}}
 	return feature.Feature{Routes: lo.routes, WorkerRequests: feature.All(lo.handleRequest, kinds()...),
-		Name: reportKey, NodeReport: lo.mounts.report, Loops: feature.Loops(lo.watchMounts), Problems: mountProblems,
+		Name: reportKey, NodeReport: lo.mounts.report, Loops: feature.Loops(lo.watchMounts, lo.endStuckShutdown),
+		Problems: mountProblems,
 		LeaderTasks: []leader.Task{
 			n.InfrequentTask("evict hosts that have lost the disk of a shared filesystem", lo.evictStranded),
 		}}

@@ -1,0 +1,134 @@
+package lockspaces
+
+import (
+	"context"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"go.uber.org/zap"
+	"golang.org/x/sys/unix"
+
+	"github.com/blockhouse-san/blockhouse/dlm/dlmc"
+	"github.com/blockhouse-san/blockhouse/internal/mounttable"
+	"github.com/blockhouse-san/blockhouse/internal/run"
+	"github.com/blockhouse-san/blockhouse/internal/systemd"
+	"github.com/blockhouse-san/blockhouse/node/kernelstate"
+)
+
+// The lockspaces of a host without a lease are stopped, so its kernel completes no unmount of GFS2. systemd
+// would wait for that unmount, and then for a sync, indefinitely (SAFETY §5.27).
+
+const (
+	// evictedPatience is how long the shutdown of an evicted host may be stuck. Such a host can never write its
+	// cached data.
+	evictedPatience = 5 * time.Second
+	// leasePatience is how long the shutdown of any other host may be stuck, in the hope that its lease returns.
+	leasePatience = 2 * time.Minute
+	// finalStepTime limits the sync of the other filesystems, and then the kernel's shutdown of the devices.
+	finalStepTime = 30 * time.Second
+)
+
+// shutdownTargets maps each goal of a shutdown to its command for reboot(2).
+var shutdownTargets = map[string]int{"poweroff.target": unix.LINUX_REBOOT_CMD_POWER_OFF, "halt.target": unix.LINUX_REBOOT_CMD_HALT,
+	"reboot.target": unix.LINUX_REBOOT_CMD_RESTART, "kexec.target": unix.LINUX_REBOOT_CMD_RESTART}
+
+// endStuckShutdown powers off or resets this host when its shutdown waits for nothing but a stopped lockspace.
+func (lo *lockspaces) endStuckShutdown(ctx context.Context) {
+	for progress := lo.Clock.Now(); lo.Clock.Sleep(ctx, 2*time.Second) == nil; {
+		target := ""
+		if lo.LeaseLeft() <= 0 && hasSharedMounts() && systemd.Stopping(ctx) {
+			jobs, _ := run.Output(ctx, "systemctl", "list-jobs", "--no-legend", "--full") // no jobs are no reason to act
+			target = stuckShutdown(jobs, blockedCgroups("/proc"))
+		}
+		patience := leasePatience
+		if self, known := lo.Record(lo.Self().Node); known && !self.Active() {
+			patience = evictedPatience
+		}
+		switch {
+		case target == "":
+			progress = lo.Clock.Now()
+		case lo.Clock.Now().Sub(progress) >= patience:
+			lo.Log.Warn("completing the shutdown without unmounting GFS2, because this node has no lease", zap.String("target", target))
+			lo.stopMachine(ctx, shutdownTargets[target])
+			return
+		}
+	}
+}
+
+// hasSharedMounts reports whether the kernel has a GFS2 filesystem whose locks this cluster controls.
+func hasSharedMounts() bool {
+	mounts, _ := kernelstate.ListGFS2("/") // the keeper of the claims logs this error
+	return slices.ContainsFunc(mounts, func(m kernelstate.GFS2) bool { return m.HasLockspace() }) && !dlmc.ControldRuns()
+}
+
+// stuckShutdown returns the target of a shutdown whose running jobs all wait for GFS2 or for the cluster, or "".
+// jobs is the output of systemctl list-jobs, and blocked is the result of blockedCgroups.
+func stuckShutdown(jobs, blocked string) (target string) {
+	for line := range strings.Lines(jobs) {
+		fields := strings.Fields(line) // 42 srv.mount stop running
+		if len(fields) != 4 {
+			continue
+		}
+		unit := fields[1]
+		if _, is := shutdownTargets[unit]; is {
+			target = unit
+		}
+		waits := strings.HasSuffix(unit, ".mount") || strings.HasPrefix(unit, "clusterd") || strings.HasPrefix(unit, "blockhouse-") ||
+			strings.Contains(blocked, "/"+unit+"/")
+		if fields[3] == "running" && !waits {
+			return "" // the unit may be saving its data on another disk
+		}
+	}
+	return target
+}
+
+// blockedCgroups returns the cgroups of the threads that wait in GFS2 or in the kernel's lock manager. Each of
+// them ends with a slash.
+func blockedCgroups(proc string) string {
+	var all strings.Builder
+	read := func(thread, name string) string {
+		b, _ := os.ReadFile(filepath.Join(thread, name)) // the thread may have exited
+		return string(b)
+	}
+	threads, _ := filepath.Glob(filepath.Join(proc, "[0-9]*/task/*")) // the pattern is valid
+	for _, thread := range threads {
+		if stack := read(thread, "wchan") + read(thread, "stack"); strings.Contains(stack, "gfs2") || strings.Contains(stack, "dlm_") {
+			all.WriteString(strings.ReplaceAll(read(thread, "cgroup"), "\n", "/"))
+		}
+	}
+	return all.String()
+}
+
+// stopMachine syncs every filesystem but GFS2, and calls reboot(2) with a command.
+func (lo *lockspaces) stopMachine(ctx context.Context, command int) {
+	ctx = context.WithoutCancel(ctx)
+	within := func(f func()) { // the goroutine ends with the machine at the latest
+		limited, done := context.WithCancel(ctx)
+		go func() { f(); done() }()
+		_ = lo.Clock.Sleep(limited, finalStepTime)
+	}
+	within(syncOtherFilesystems)
+	within(func() { lo.Log.Error("cannot stop the machine", zap.Error(unix.Reboot(command))) })
+	// The kernel may wait for a disk that never responds. This reset skips the devices.
+	lo.Log.Error("cannot reset the machine", zap.Error(os.WriteFile("/proc/sysrq-trigger", []byte("b"), 0)))
+}
+
+func syncOtherFilesystems() {
+	table, _ := os.ReadFile("/proc/self/mountinfo") // the filesystems then recover as after a power loss
+	var wg sync.WaitGroup
+	for _, m := range mounttable.Parse(string(table), nil) {
+		if m.FSType == "gfs2" || m.FSType == "autofs" {
+			continue
+		}
+		wg.Go(func() {
+			if fd, err := unix.Open(m.Mountpoint, unix.O_RDONLY|unix.O_DIRECTORY|unix.O_CLOEXEC, 0); err == nil {
+				_, _ = unix.Syncfs(fd), unix.Close(fd) // nothing else could save the data
+			}
+		})
+	}
+	wg.Wait()
+}
