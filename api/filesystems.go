@@ -66,6 +66,8 @@ type ManagedFilesystem struct {
 	Replicas   int              `json:"replicas" yaml:"replicas"`
 	Journals   int              `json:"journals" yaml:"journals"`
 	Hosts      []FilesystemHost `json:"hosts" yaml:"hosts"`
+	// LogicalVolume is set instead of Volume for a filesystem on a logical volume, as GROUP/VOLUME.
+	LogicalVolume string `json:"logical_volume,omitempty" yaml:"logical_volume,omitempty"`
 	// Why explains what the filesystem is waiting for. In the state ready, it is set only while I/O is blocked.
 	Why string `json:"why,omitempty" yaml:"why,omitempty"`
 	// Warning is set only in the response to a change.
@@ -96,6 +98,9 @@ type FilesystemCreate struct {
 	// Reserved selects whether the volume reserves its disk space. If it is nil, the volume does so
 	// where the space exists, and the response has a warning otherwise.
 	Reserved *bool `json:"reserved,omitempty"`
+	// LogicalVolume is GROUP/VOLUME, a logical volume that is created in a shared volume group instead of a
+	// volume. It excludes Replicas and Reserved, and needs cluster format 5.
+	LogicalVolume string `json:"logical_volume,omitempty" audit:"show"`
 }
 
 // FilesystemAdopt is the request to manage the GFS2 filesystem on an existing volume, which is never
@@ -105,6 +110,9 @@ type FilesystemAdopt struct {
 	Options string `json:"mount_options" audit:"show"` // separated by commas
 	// Hosts lists the nodes that mount the filesystem. The default is all nodes with the host role.
 	Hosts []string `json:"hosts,omitempty" audit:"show"`
+	// LogicalVolume is GROUP/VOLUME, the logical volume of a shared volume group that contains the filesystem.
+	// The name in the path is then only that of the filesystem. It needs cluster format 5.
+	LogicalVolume string `json:"logical_volume,omitempty" audit:"show"`
 }
 
 // FilesystemGrow is the request to grow a managed filesystem and its volume.

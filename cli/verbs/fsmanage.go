@@ -54,7 +54,7 @@ func managedFSView() view[api.ManagedFilesystem] {
 			{head: "MOUNT", cell: func(f fs) string { return f.Mount }},
 			{head: "MOUNTED-ON", cell: hosts(true)},
 			{head: "OTHER-HOSTS", cell: hosts(false)},
-			{head: "VOLUME", wide: true, cell: func(f fs) string { return dash(f.Volume) }},
+			{head: "VOLUME", wide: true, cell: func(f fs) string { return dash(cmp.Or(f.Volume, f.LogicalVolume)) }},
 			{head: "REPLICAS", wide: true, cell: func(f fs) string { return strconv.Itoa(f.Replicas) }},
 			{head: "JOURNALS", wide: true, cell: func(f fs) string { return strconv.Itoa(f.Journals) }},
 			{head: "TABLE", wide: true, cell: func(f fs) string { return f.Table }},
@@ -183,6 +183,8 @@ func (a *app) fsCreateCmd() *cobra.Command {
 			return usagef(help, "fs create: --size and --mount are required")
 		case c.Flags().Changed("hosts") && len(q.Hosts) == 0:
 			return usagef(help, "fs create: --hosts is empty: name the nodes, or omit the flag to use all hosts")
+		case c.Flags().Changed("lv") && q.LogicalVolume == "":
+			return usagef(help, "fs create: --lv is empty: must be GROUP/VOLUME")
 		case c.Flags().Changed("replicas") && q.Replicas < 1:
 			return usagef(help, "fs create: invalid --replicas %d: must be 1 to 3", q.Replicas)
 		}
@@ -199,11 +201,17 @@ func (a *app) fsCreateCmd() *cobra.Command {
 spare journals, and mount it on the hosts, now and after every boot. The mounts
 have errors=panic. A host that is down mounts the filesystem when it returns.
 
-Each host needs open-iscsi, multipath-tools and the gfs2 kernel module. The
-command checks all hosts before it creates anything. It never formats an
-existing volume, and it is safe to repeat after an interruption.`
-	c.Example = "  clusteradm fs create shared --size 100G --mount /srv/shared"
+With --lv, the command creates a logical volume in a shared volume group instead.
+The group's disks may be volumes of this cluster or LUNs of another array.
+
+Each host needs the gfs2 kernel module. For a volume, it needs open-iscsi and
+multipath-tools. For a logical volume, it needs lvm2, "lvm enable" and the group's
+disks. The command checks all hosts before it creates anything. It never formats
+an existing volume, and it is safe to repeat after an interruption.`
+	c.Example = "  clusteradm fs create shared --size 100G --mount /srv/shared\n" +
+		"  clusteradm fs create data --lv vg0/data --size 100G --mount /srv/data"
 	f := c.Flags()
+	f.StringVar(&q.LogicalVolume, "lv", "", "create this logical volume, GROUP/VOLUME, in a shared volume group")
 	f.Var(&sz, "size", "size of the filesystem: "+size.Help)
 	f.StringVar(&q.Mount, "mount", "", "mount the filesystem on this directory, which must be empty or missing")
 	f.StringSliceVar(&q.Hosts, "hosts", nil, "mount the filesystem on these nodes (default: all nodes with the host role)")
@@ -278,11 +286,12 @@ func (a *app) fsRemoveCmd() *cobra.Command {
 	c := a.fsVerb("remove NAME", "Unmount a filesystem on all hosts and delete its volume",
 		func(ctx context.Context, args []string) error {
 			path := fsPath(args[0])
-			if _, err := get[api.ManagedFilesystem](ctx, a, path); err != nil {
+			f, err := get[api.ManagedFilesystem](ctx, a, path)
+			if err != nil {
 				return err
 			}
 			if err := a.confirm(ctx, "unmount filesystem "+clean(args[0])+" on all hosts"+
-				either(q.KeepVolume, "", " and delete its data")); err != nil {
+				either(q.KeepVolume || f.LogicalVolume != "", "", " and delete its data")); err != nil {
 				return err
 			}
 			done, err := a.removeFS(ctx, args[0], q)
@@ -293,7 +302,9 @@ func (a *app) fsRemoveCmd() *cobra.Command {
 		})
 	c.Long = `Unmount a filesystem on all hosts, and then delete its volume as "volume delete"
 does. Nothing is deleted while a host still uses the filesystem. To cancel a
-removal that has not finished, add the hosts again with "fs host add".`
+removal that has not finished, add the hosts again with "fs host add".
+
+A logical volume is always kept, because its deletion could not be undone.`
 	c.Flags().BoolVar(&q.KeepVolume, "keep-volume", false, "keep the volume and its data")
 	return a.withLongTimeout(c)
 }

@@ -15,6 +15,10 @@ import (
 func (f *filesystems) adopt(ctx context.Context, _ api.Principal, req api.Named[api.FilesystemAdopt],
 	all records) (api.ManagedFilesystem, error) {
 	q := req.Body
+	if q.LogicalVolume != "" {
+		return f.adoptLogical(ctx, api.FilesystemCreate{Name: req.Name, LogicalVolume: q.LogicalVolume, Mount: q.Mount,
+			Options: q.Options, Hosts: q.Hosts}, all)
+	}
 	v := f.Storage().VolumeByName(req.Name)
 	if v == nil {
 		return api.ManagedFilesystem{}, status.VolumeNotFound(req.Name)

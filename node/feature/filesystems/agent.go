@@ -37,6 +37,8 @@ const (
 type claim struct {
 	Volume string `json:"volume"` // name
 	WWID   string `json:"wwid"`
+	// LogicalMount is the mount point if Volume is a logical volume. Package hostdisk records that of a disk.
+	LogicalMount string `json:"logical_mount,omitempty"`
 	// Boot and Request identify the boot and the request for which the filesystem was last mounted.
 	Boot    string `json:"boot,omitempty"`
 	Request uint64 `json:"request,omitempty"`
@@ -157,7 +159,8 @@ func (a *agent) reconcile() (todo []step, err error) {
 			p.Error, p.repeats = nil, 0
 		case s.Kind != p.last || a.Clock.Now() >= p.retryAt:
 			if _, has := claims[id]; !has && s.Kind != stepRescan {
-				claims[id] = claim{Volume: s.Volume, WWID: s.WWID, Journals: p.KnownJournals, Generation: s.Generation}
+				claims[id] = claim{Volume: s.Volume, WWID: s.WWID, LogicalMount: r.logicalMount(), Journals: p.KnownJournals,
+					Generation: s.Generation}
 			}
 			todo = append(todo, s)
 		}
@@ -217,12 +220,11 @@ func (a *agent) inspect(r *record, c *cluster, node string, p *progress, claims 
 	if p.Generation != r.Generation {
 		p.Generation, p.Size, p.Journals = r.Generation, 0, 0
 	}
-	v := c.volume(r)
-	if v == nil {
+	b := c.backing(r)
+	if b == nil {
 		return
 	}
-	here := hostdisk.Inspect(v.Name, wwidOf(v))
-	p.DeviceSize, p.Mounted = here.Size, here.Mount != ""
+	p.DeviceSize, p.Mounted = b.inspect(r.Mount)
 	held, hasClaim := claims[r.ID]
 	if held.Generation != r.Generation {
 		held.Generation, held.Journals, held.Boot = r.Generation, 0, ""
@@ -238,8 +240,8 @@ func (a *agent) inspect(r *record, c *cluster, node string, p *progress, claims 
 		claims[r.ID] = held
 	}
 	request, isHost := r.Hosts[node]
-	mounted := claim{Volume: v.Name, WWID: wwidOf(v), Boot: a.Boot, Request: request, Journals: held.Journals,
-		Generation: r.Generation}
+	mounted := claim{Volume: b.name, WWID: b.wwid, LogicalMount: r.logicalMount(), Boot: a.Boot, Request: request,
+		Journals: held.Journals, Generation: r.Generation}
 	if isHost && p.Mounted {
 		claims[r.ID] = mounted
 	}
@@ -250,30 +252,32 @@ func (a *agent) inspect(r *record, c *cluster, node string, p *progress, claims 
 // nil if the filesystem no longer exists.
 func nextStep(id uuid.UUID, r *record, c *cluster, node string, here hostReport, claims map[uuid.UUID]claim) step {
 	held, hasClaim := claims[id]
-	release := step{Kind: stepRelease, ID: id, Request: here.Request, Volume: held.Volume, WWID: held.WWID}
-	var v *storage.Volume
+	release := step{Kind: stepRelease, ID: id, Request: here.Request, Volume: held.Volume, WWID: held.WWID,
+		Logical: held.LogicalMount != "", Mount: held.LogicalMount}
+	var b *backing
 	if r != nil {
-		v = c.volume(r)
+		b = c.backing(r)
 	}
 	switch {
-	case v == nil && hasClaim, hasClaim && held.Volume != v.Name:
+	case b == nil && hasClaim, hasClaim && held.Volume != b.name:
 		return release
-	case v == nil, v.State != storage.Ready:
+	case b == nil, b.volume != nil && b.volume.State != storage.Ready:
 		return step{}
 	}
 	for other, x := range claims {
-		if other != id && x.Volume == v.Name {
-			return step{} // the disk of an earlier filesystem with this name is released first
+		if other != id && (x.Volume == b.name || x.LogicalMount == r.Mount) {
+			return step{} // an earlier filesystem with this name or this mount point is released first
 		}
 	}
 
-	s := step{ID: id, Request: r.Request, Volume: v.Name, WWID: wwidOf(v), Mount: r.Mount, Options: r.Options,
-		Format: r.Format, Size: max(r.Size, r.GrowTo), Journals: max(r.Journals, r.journalsNeeded()),
-		Generation: r.Generation, Clone: v.Source != nil, Rescan: here.DeviceSize > 0 && here.DeviceSize < v.Config.Size}
+	s := step{ID: id, Request: r.Request, Volume: b.name, WWID: b.wwid, Logical: b.volume == nil, Mount: r.Mount,
+		Options: r.Options, Format: r.Format, Size: max(r.Size, r.GrowTo), Journals: max(r.Journals, r.journalsNeeded()),
+		Generation: r.Generation, Clone: b.volume != nil && b.volume.Source != nil,
+		Rescan: here.DeviceSize > 0 && here.DeviceSize < b.size}
 	switch _, isHost := r.Hosts[node]; {
 	case !isHost && (hasClaim || r.isLeaving(node) && c.attached(r, node)):
 		s.Kind = stepRelease
-	case isHost && (r.rollingBack(v) || r.Existing && r.Size == 0 && here.Mounted): // a boot may have mounted it
+	case isHost && (b.volume != nil && r.rollingBack(b.volume) || r.Existing && r.Size == 0 && here.Mounted): // a boot may have mounted it
 		if here.DeviceSize > 0 || c.attached(r, node) {
 			s.Kind = stepSuspend
 		}
@@ -286,7 +290,7 @@ func nextStep(id uuid.UUID, r *record, c *cluster, node string, here hostReport,
 		}
 	case isHost && !here.Mounted && !here.Unmounted && !r.waitsForJournal(c, node) && !c.outOfService(r):
 		s.Kind = stepMount
-	case s.Rescan:
+	case s.Rescan && (isHost || !s.Logical):
 		s.Kind = stepRescan
 	case r.Extender == node && here.Mounted && (max(here.Size, r.Size) < s.Size || max(here.Journals, r.Journals) < s.Journals):
 		s.Kind = stepExtend

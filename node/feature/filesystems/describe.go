@@ -17,19 +17,21 @@ import (
 func (r *record) describe(name string, c *cluster) api.ManagedFilesystem {
 	out := api.ManagedFilesystem{Name: name, State: api.FilesystemReady, Table: r.Format.Table, Mount: r.Mount,
 		Options: r.Options, Size: r.Size, Journals: r.Journals, Hosts: []api.FilesystemHost{}}
-	v := c.volume(r)
-	if v != nil {
+	b, v := c.backing(r), c.volume(r)
+	if r.Logical != nil {
+		out.LogicalVolume, out.VolumeSize, out.Device = b.name, cmp.Or(b.size, r.Format.Size), "/dev/"+b.name
+	} else if v != nil {
 		out.Volume, out.VolumeSize, out.Device = v.Name, v.Config.Size, hostdisk.DevicePath(wwidOf(v))
 		out.Replicas = len(v.Config.Members()) - len(v.Replacing)
 	}
 	switch {
 	case r.Removing:
 		out.State = api.FilesystemRemoving
-	case r.Volume == "":
+	case r.Volume == "" && r.Logical == nil:
 		out.State = api.FilesystemCreating
-	case v == nil:
+	case b == nil:
 		out.State = api.FilesystemNoVolume
-	case r.rollingBack(v):
+	case v != nil && r.rollingBack(v):
 		out.State, out.Why = api.FilesystemRollingBack, "the volume is being rolled back"
 	case r.Size == 0 && r.firstAdoption():
 		out.State, out.Why = api.FilesystemAdopting, r.formatProgress(c)
@@ -37,14 +39,14 @@ func (r *record) describe(name string, c *cluster) api.ManagedFilesystem {
 		out.State, out.Why = api.FilesystemRollingBack, r.formatProgress(c)
 	case r.Size == 0:
 		out.State = api.FilesystemFormatting
-	case r.Size < v.Config.Size || r.Journals < r.journalsNeeded():
+	case r.Size < b.size || r.Journals < r.journalsNeeded():
 		out.State, out.Why = api.FilesystemGrowing, "no host has the filesystem mounted"
-		if small := r.smallDevices(c, v); r.Extender != "" {
+		if small := r.smallDevices(c, b); r.Extender != "" {
 			out.Why = r.Extender + " is extending the filesystem"
 		} else if len(small) > 0 {
 			out.Why = "the disk does not have its new size on " + strings.Join(small, ", ")
 		}
-	case c.lacksReplicas(v):
+	case v != nil && c.lacksReplicas(v):
 		out.Why = blockedBy + "an in-sync replica of volume " + v.Name
 	}
 	for _, node := range slices.Sorted(slices.Values(append(r.hostNames(), r.Leaving...))) {

@@ -32,6 +32,7 @@ const reportKey = "filesystems"
 // The routes between nodes.
 const (
 	pathCheck    = "/v1/cluster/filesystem-check"
+	pathExtend   = "/v1/cluster/filesystem-extend"
 	pathFreeze   = "/v1/cluster/filesystem-freeze"
 	pathShutdown = "/v1/cluster/filesystem-shutdown"
 )
@@ -133,7 +134,7 @@ func (f *filesystems) advance(ctx context.Context) {
 // detachFenced revokes the access of those nodes that have the disk and cannot write.
 func (f *filesystems) detachFenced(ctx context.Context, r *record, nodes []string) (err error) {
 	for _, node := range nodes {
-		if c := f.observe(nil); err == nil && c.out(node) && c.attached(r, node) {
+		if c := f.observe(nil); err == nil && r.Logical == nil && c.out(node) && c.attached(r, node) {
 			_, err = f.Apply(ctx, storage.DiskDetach{Volume: r.Volume, Host: node, By: storage.DiskCaller{Kind: storage.ByOperator}})
 		}
 	}

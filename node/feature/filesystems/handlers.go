@@ -40,6 +40,7 @@ func (f *filesystems) routes(mux *httpapi.Router) {
 	httpapi.Change(mux, api.RouteRetireFilesystem, exclusively(f, f.retire))
 	httpapi.Change(mux, api.RouteRemoveFilesystem, exclusively(f, f.remove))
 	httpapi.Direct(mux, routeCheck, f.checkHandler)
+	httpapi.Direct(mux, routeExtend, f.extendHandler)
 	httpapi.Direct(mux, routeFreeze, f.freezeHandler)
 	httpapi.Direct(mux, routeShutdown, f.shutdownHandler)
 }
@@ -135,6 +136,9 @@ func (f *filesystems) request(ctx context.Context, name string, change func(*rec
 func (f *filesystems) create(ctx context.Context, who api.Principal, q api.FilesystemCreate,
 	all records) (api.ManagedFilesystem, error) {
 	err := validateCreate(&q)
+	if err == nil {
+		err = f.validateLogical(&q)
+	}
 	if err != nil {
 		return api.ManagedFilesystem{}, err
 	}
@@ -148,6 +152,9 @@ func (f *filesystems) create(ctx context.Context, who api.Principal, q api.Files
 	}
 	if err != nil {
 		return api.ManagedFilesystem{}, err
+	}
+	if r.Logical != nil { // one of the hosts creates the logical volume
+		return f.request(ctx, q.Name, (*record).mountOnAllHosts, hostWarning)
 	}
 	if r.Volume == "" {
 		create := f.volumes.CreateVolume
@@ -221,6 +228,10 @@ func (f *filesystems) recordFor(all records, c *cluster, q *api.FilesystemCreate
 	for _, node := range hosts {
 		r.addHost(node)
 	}
+	if q.LogicalVolume != "" {
+		r.Logical = &logicalVolume{Name: q.LogicalVolume}
+		return r, all.checkLogicalUnused(q.LogicalVolume)
+	}
 	return r, nil
 }
 
@@ -231,7 +242,7 @@ func (f *filesystems) newRecord(ctx context.Context, all records, q *api.Filesys
 	switch {
 	case err != nil:
 		return nil, "", err
-	case c.storage.VolumeByName(q.Name) != nil:
+	case r.Logical == nil && c.storage.VolumeByName(q.Name) != nil:
 		return nil, "", api.Errorf(api.CodeExists, "choose another name, or keep its GFS2 filesystem with clusteradm fs adopt",
 			"volume %s already exists, and fs create formats only a volume that it has created", q.Name)
 	case q.Size > volumes.MaxSize:
@@ -239,7 +250,12 @@ func (f *filesystems) newRecord(ctx context.Context, all records, q *api.Filesys
 	}
 
 	hosts := r.hostNames()
-	r.Replicas = cmp.Or(q.Replicas, f.volumes.FilesystemReplicas(len(c.members.Storage())))
+	check := checkRequest{Mount: q.Mount}
+	if r.Logical != nil {
+		check.Logical = logicalCheck{Name: r.Logical.Name, NewSize: q.Size}
+	} else {
+		r.Replicas = cmp.Or(q.Replicas, f.volumes.FilesystemReplicas(len(c.members.Storage())))
+	}
 	r.Format.Size, r.Format.Journals, r.Format.Time = q.Size, len(hosts), f.Clock.Wall().Unix()
 	err = r.Format.planJournals(r.ID)
 	if errors.Is(err, mkfs.ErrNoFit) {
@@ -250,7 +266,7 @@ func (f *filesystems) newRecord(ctx context.Context, all records, q *api.Filesys
 	if err != nil {
 		return nil, "", api.Errorf(api.CodeRefused, "", "cannot use the lock table %s: %v", r.Format.Table, err)
 	}
-	warning, err := f.checkPrerequisites(ctx, c, hosts, checkRequest{Mount: q.Mount})
+	warning, err := f.checkPrerequisites(ctx, c, hosts, check)
 	return r, warning, err
 }
 
@@ -297,26 +313,35 @@ func (f *filesystems) grow(ctx context.Context, who api.Principal, req api.Named
 		return api.ManagedFilesystem{}, err
 	}
 	var warning string
-	switch v := f.observe(nil).volume(r); {
+	var grown int64
+	switch b := f.observe(nil).backing(r); {
 	case r.Removing:
 		err = errRemoving(name)
-	case v == nil || r.Size == 0:
+	case b == nil || r.Size == 0:
 		err = api.Errorf(api.CodeConflict, "clusteradm status", "filesystem %s is not ready, or has no volume", name)
-	case q.Size < v.Config.Size:
+	case b.volume == nil && q.Size < b.size && q.Size == r.Logical.Requested:
+		warning = r.sameSizeWarning(name, b.size)
+	case q.Size < b.size:
 		err = api.Errorf(api.CodeRefused, advice.Run("fs show %s", name),
-			"GFS2 cannot shrink: the volume of filesystem %s already has %s", name, status.Bytes(v.Config.Size))
-	case q.Size == v.Config.Size:
+			"GFS2 cannot shrink: the volume of filesystem %s already has %s", name, status.Bytes(b.size))
+	case q.Size == b.size:
 		warning = r.sameSizeWarning(name, q.Size)
 	case q.Size-r.Size < ondisk.MinRGMB<<20:
 		err = api.Errorf(api.CodeUsage, "repeat the command with a larger --size",
 			"filesystem %s has %s, and GFS2 grows by at least %d MiB", name, status.Bytes(r.Size), ondisk.MinRGMB)
+	case b.volume == nil:
+		grown, err = f.extendLogical(ctx, name, r, q.Size)
 	default:
-		warning, err = f.volumes.ResizeVolume(ctx, who, v, q.Size)
+		warning, err = f.volumes.ResizeVolume(ctx, who, b.volume, q.Size)
 	}
 	if err != nil {
 		return api.ManagedFilesystem{}, err
 	}
-	return f.request(ctx, name, func(*record) {}, warning)
+	return f.request(ctx, name, func(r *record) {
+		if r.Logical != nil {
+			r.Logical.Size, r.Logical.Requested = max(r.Logical.Size, grown), q.Size
+		}
+	}, warning)
 }
 
 // sameSizeWarning returns the warning for a request to grow to the size that the volume already has.
@@ -343,7 +368,7 @@ func (f *filesystems) changeHost(ctx context.Context, _ api.Principal, req api.N
 			q.Remove)
 	case q.Remove != "":
 		return f.request(ctx, name, func(r *record) { r.removeHost(q.Remove) })
-	case c.volume(r) == nil:
+	case c.backing(r) == nil:
 		return api.ManagedFilesystem{}, api.Errorf(api.CodeConflict, "clusteradm status", "filesystem %s has no volume", name)
 	}
 	if err := checkHosts(all, c, name, r.Mount, []string{q.Add}); err != nil {
@@ -352,7 +377,8 @@ func (f *filesystems) changeHost(ctx context.Context, _ api.Principal, req api.N
 	if err := f.checkServices(r, c.volume(r), []string{q.Add}); err != nil {
 		return api.ManagedFilesystem{}, err
 	}
-	warning, err := f.checkPrerequisites(ctx, c, []string{q.Add}, checkRequest{WWID: wwidOf(c.volume(r)), Mount: r.Mount})
+	warning, err := f.checkPrerequisites(ctx, c, []string{q.Add}, checkRequest{WWID: c.backing(r).wwid, Mount: r.Mount,
+		Logical: logicalCheck{Name: r.logicalName(), Planned: r.Logical != nil && r.Size == 0}})
 	if err != nil {
 		return api.ManagedFilesystem{}, err
 	}
@@ -390,7 +416,9 @@ func (f *filesystems) remove(ctx context.Context, who api.Principal, req api.ByN
 			"filesystem %s must be retired and unmounted on all hosts before it is removed", name)
 	}
 	message := "filesystem " + name + " was removed"
-	if v := f.observe(nil).volume(r); v != nil && r.KeepVolume {
+	if v := f.observe(nil).volume(r); r.Logical != nil {
+		message += "; logical volume " + r.Logical.Name + " keeps its data until you run " + advice.Shell("lvremove %s", r.Logical.Name)
+	} else if v != nil && r.KeepVolume {
 		message += "; volume " + v.Name + " keeps its data"
 	} else if v != nil {
 		deleted, err := f.volumes.DeleteVolume(ctx, who, r.Volume)

@@ -30,6 +30,8 @@ type record struct {
 	Mount    string    `json:"mount"`
 	Options  string    `json:"options,omitempty"`
 	Format   format    `json:"format"`
+	// Logical is set instead of Volume for a filesystem on a logical volume (clusterformat.LogicalVolumes).
+	Logical *logicalVolume `json:"logical,omitempty"`
 
 	// Request counts the operators' requests. A new request makes the agents retry immediately.
 	Request uint64 `json:"request"`
@@ -117,9 +119,9 @@ func (c *cluster) read(v machines.View) {
 
 // outOfService reports whether an error keeps a filesystem unmounted on all hosts (SAFETY §5.23).
 func (c *cluster) outOfService(r *record) bool {
-	v := c.volume(r)
-	return v != nil && slices.ContainsFunc(c.failures, func(f lockspace.Failure) bool {
-		return f.Table == r.Format.Table && slices.Contains(f.Disk.WWIDs, "naa."+v.Identity.NAA)
+	b := c.backing(r)
+	return b != nil && slices.ContainsFunc(c.failures, func(f lockspace.Failure) bool {
+		return f.Table == r.Format.Table && (b.volume == nil || slices.Contains(f.Disk.WWIDs, "naa."+b.volume.Identity.NAA))
 	})
 }
 
@@ -144,6 +146,9 @@ func (c *cluster) volume(r *record) *storage.Volume {
 
 // attached reports whether the kernel of a node has access to the volume of a filesystem.
 func (c *cluster) attached(r *record, node string) bool {
+	if r.Logical != nil {
+		return slices.Contains(r.Logical.Users, node)
+	}
 	v := c.volume(r)
 	if v == nil {
 		return false
@@ -200,16 +205,17 @@ func (r *record) formatter(c *cluster) (first string) {
 }
 
 // smallDevices returns the nodes that may write to the volume and have not reported its full size.
-func (r *record) smallDevices(c *cluster, v *storage.Volume) (nodes []string) {
-	if v.Disk == nil {
-		return nil
-	}
-	for _, h := range v.Disk.Hosts {
-		if c.attached(r, h.Name) && !c.out(h.Name) && c.reports[h.Name][r.ID].DeviceSize < v.Config.Size {
-			nodes = append(nodes, h.Name)
+func (r *record) smallDevices(c *cluster, b *backing) (nodes []string) {
+	if b.volume == nil {
+		nodes = slices.DeleteFunc(slices.Concat(r.hostNames(), r.Leaving), func(node string) bool { return r.inactiveOn(c, node) })
+	} else if b.volume.Disk != nil {
+		for _, h := range b.volume.Disk.Hosts {
+			if c.attached(r, h.Name) {
+				nodes = append(nodes, h.Name)
+			}
 		}
 	}
-	return nodes
+	return slices.DeleteFunc(nodes, func(node string) bool { return c.out(node) || c.reports[node][r.ID].DeviceSize >= b.size })
 }
 
 // journalsNeeded returns the number of hosts that use a journal or are about to. A former host keeps
@@ -234,16 +240,20 @@ func (r *record) outdatedHosts(c *cluster) []string {
 
 // advance updates the record from the cluster state and the agents' reports.
 func (r *record) advance(c *cluster) {
-	if r.Volume == "" {
+	if r.Logical != nil {
+		r.noteLogicalVolume(c)
+	} else if r.Volume == "" {
 		r.Volume = c.storage.MadeBy(r.ID.String())
 	}
 	maps.DeleteFunc(r.Hosts, func(node string, _ uint64) bool { return c.members.Members[node] == nil })
 	r.Leaving = slices.DeleteFunc(r.Leaving, func(node string) bool { return !c.attached(r, node) })
-	v := c.volume(r)
-	if v == nil {
+	b := c.backing(r)
+	if b == nil {
 		return
 	}
-	r.noteRollback(v)
+	if b.volume != nil {
+		r.noteRollback(b.volume)
+	}
 	adopting := r.Existing && r.Size == 0
 	for _, reports := range c.reports {
 		if report := reports[r.ID]; report.Generation == r.Generation {
@@ -259,8 +269,8 @@ func (r *record) advance(c *cluster) {
 
 	r.Outdated = r.outdatedHosts(c)
 	mounted := slices.DeleteFunc(r.hostNames(), func(node string) bool { return !c.reports[node][r.ID].Mounted })
-	if v.Config.Size > r.Size && len(mounted) > 0 && len(r.smallDevices(c, v)) == 0 {
-		r.GrowTo = v.Config.Size
+	if b.size > r.Size && len(mounted) > 0 && len(r.smallDevices(c, b)) == 0 {
+		r.GrowTo = b.size
 	}
 	switch {
 	case len(mounted) == 0, r.GrowTo <= r.Size && r.journalsNeeded() <= r.Journals:

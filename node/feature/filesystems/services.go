@@ -66,16 +66,19 @@ func (r *record) refuseHosts(v *storage.Volume, all []*service.Service, nodes []
 // on which the service mounts this same filesystem. v is the volume of the filesystem, or nil.
 func (r *record) overlappingMounts(v *storage.Volume, spec *service.Spec) (dirs []string) {
 	for _, m := range resource.Mounts(spec) {
-		if dir := path.Clean(m.Directory); overlap(dir, r.Mount) && (v == nil || !r.isSourceOf(v, m)) {
+		if dir := path.Clean(m.Directory); overlap(dir, r.Mount) && !r.isSourceOf(v, m) {
 			dirs = append(dirs, dir)
 		}
 	}
 	return dirs
 }
 
-// isSourceOf reports whether a service's mount refers to this filesystem, whose volume is v. A device
+// isSourceOf reports whether a service's mount refers to this filesystem, whose volume is v or nil. A device
 // name such as /dev/mapper/mpatha does not identify the disk, so any GFS2 device counts.
 func (r *record) isSourceOf(v *storage.Volume, m resource.Mount) bool {
+	if v == nil {
+		return r.Logical != nil && m.Device != "" && (m.Type == "gfs2" || m.Device == "/dev/"+r.Logical.Name)
+	}
 	if m.Device == "" {
 		return m.Volume == v.Name || m.Volume == r.Volume
 	}

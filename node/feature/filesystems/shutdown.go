@@ -4,16 +4,18 @@ import (
 	"context"
 	"fmt"
 	"maps"
+	"path/filepath"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/clvm/lockd"
 	"github.com/blockhouse-san/blockhouse/internal/advice"
-	"github.com/blockhouse-san/blockhouse/internal/run"
+	"github.com/blockhouse-san/blockhouse/internal/systemd"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
 	"github.com/blockhouse-san/blockhouse/node/core/localnode"
+	"github.com/blockhouse-san/blockhouse/node/kernelstate"
 )
 
 const (
@@ -25,18 +27,12 @@ const (
 
 // shutdownState is the response of pathShutdown.
 type shutdownState struct {
-	// Unmounting is set if the machine is shutting down and still has the disk of a filesystem.
+	// Unmounting is set if the machine is shutting down and still has a GFS2 filesystem, its disk, or a
+	// shared logical volume.
 	Unmounting bool `json:"unmounting"`
 }
 
-func shuttingDown(ctx context.Context) bool {
-	if !underSystemd() {
-		return false
-	}
-	// The command fails in every state but "running".
-	r, _ := run.Program{Args: []string{"systemctl", "is-system-running"}}.Run(ctx)
-	return strings.TrimSpace(r.Stdout) == "stopping"
-}
+func shuttingDown(ctx context.Context) bool { return underSystemd() && systemd.Stopping(ctx) }
 
 // routeShutdown reports whether the node is shutting down and still needs the cluster to unmount.
 var routeShutdown = httpapi.NodeRoute[api.None, shutdownState]("GET", pathShutdown, api.ForMembers)
@@ -44,14 +40,27 @@ var routeShutdown = httpapi.NodeRoute[api.None, shutdownState]("GET", pathShutdo
 func (f *filesystems) shutdownHandler(ctx context.Context, _ api.Principal, _ api.None) (shutdownState, error) {
 	report, _ := f.agent.report().(nodeReport)
 	hasDisk := slices.ContainsFunc(slices.Collect(maps.Values(report)), func(h hostReport) bool { return h.DeviceSize > 0 })
-	return shutdownState{Unmounting: hasDisk && shuttingDown(ctx)}, nil
+	mounts, _ := kernelstate.ListGFS2("/") // the keeper of the claims logs this error
+	return shutdownState{Unmounting: (hasDisk || len(mounts) > 0 || f.hasSharedVolumes()) && shuttingDown(ctx)}, nil
+}
+
+// hasSharedVolumes reports whether a logical volume of a shared group is active on this host.
+func (f *filesystems) hasSharedVolumes() bool {
+	started, _ := lockd.ReadStarted(filepath.Join(f.Config.DataDir, kernelstate.GroupsFile)) // the locks worker logs this error
+	return slices.ContainsFunc(started, func(g lockd.Started) bool {
+		active, _ := kernelstate.ActiveIn(g)
+		return g.Name != "" && len(active) > 0
+	})
 }
 
 // awaitOtherHosts delays the shutdown of this machine while other hosts are shutting down and have
 // not unmounted yet. An unmount needs quorum and a replica, so the slowest host would hang if all
 // machines were shut down together.
 func (f *filesystems) awaitOtherHosts(ctx context.Context) {
-	if all, err := stored.Get(f); err != nil || len(all) == 0 || !shuttingDown(ctx) {
+	all, _ := stored.Get(f) // the leader task logs a setting that cannot be decoded
+	var lockspaces int
+	f.Cluster().Read(func(v machines.View) { lockspaces = len(v.Locks.State().Spaces) })
+	if len(all)+lockspaces == 0 || !shuttingDown(ctx) {
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, shutdownWait)

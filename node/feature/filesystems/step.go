@@ -14,6 +14,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/hostdisk"
 	"github.com/blockhouse-san/blockhouse/internal/run"
+	"github.com/blockhouse-san/blockhouse/internal/sharedlv"
+	"github.com/blockhouse-san/blockhouse/internal/systemd"
 )
 
 // StepWorker is the subcommand of "clusterd worker" that calls RunStep.
@@ -32,6 +34,7 @@ const (
 	stepIdle    stepKind = "idle"    // check that the filesystem can be unmounted
 	stepMount   stepKind = "mount"   // attach and mount the disk, now and at every boot
 	stepRescan  stepKind = "rescan"  // give the device the size of the volume
+	stepResize  stepKind = "resize"  // grow a logical volume
 	stepExtend  stepKind = "extend"  // grow the filesystem and add journals
 	stepRelease stepKind = "release" // unmount and detach the disk
 )
@@ -47,6 +50,9 @@ type step struct {
 	Mount   string    `json:"mount"`
 	Options string    `json:"options"`
 	Format  format    `json:"format"`
+	// Logical is set if Volume is a logical volume. Check then describes it for stepCheck.
+	Logical bool         `json:"logical,omitempty"`
+	Check   logicalCheck `json:"check,omitzero"`
 	// Generation is the generation of the filesystem for which the step was planned.
 	Generation uint64 `json:"generation,omitempty"`
 	// Clone is set if another volume may have a filesystem with the same UUID.
@@ -71,12 +77,9 @@ type stepResult struct {
 }
 
 // underSystemd reports whether this process can start systemd units.
-func underSystemd() bool {
-	_, err := os.Stat("/run/systemd/system")
-	return err == nil && os.Geteuid() == 0
-}
+func underSystemd() bool { return systemd.Booted() && os.Geteuid() == 0 }
 
-// execute runs a step in a new process. Under systemd, a step that changes anything is a transient
+// execute runs a step in a new process. Under systemd, a step that changes this host is a transient
 // unit. The step then survives a restart of the control process, cannot run twice, cannot start
 // during a shutdown, and stops before the disks are logged out.
 func (a *agent) execute(ctx context.Context, s step) (res stepResult, err error) {
@@ -100,11 +103,11 @@ func (a *agent) execute(ctx context.Context, s step) (res stepResult, err error)
 	}
 
 	args := []string{exe, "worker", StepWorker, file.Name()}
-	if s.Kind != stepCheck && s.Kind != stepIdle && underSystemd() {
+	if s.Kind != stepCheck && s.Kind != stepIdle && s.Kind != stepResize && underSystemd() {
 		args = append([]string{"systemd-run", "--quiet", "--collect", "--service-type=oneshot", "--setenv=PATH",
 			"--unit=blockhouse-filesystem-" + s.ID.String(),
 			"--description=Blockhouse filesystem " + s.Volume + ": " + string(s.Kind),
-			"--property=After=clusterd.service iscsid.service multipathd.service blockhouse-disks-logout.service",
+			"--property=After=clusterd.service clusterd-lvm.service iscsid.service multipathd.service blockhouse-disks-logout.service",
 			"--"}, args...)
 	}
 	var output strings.Builder
@@ -148,7 +151,9 @@ func RunStep(ctx context.Context, path string) error {
 	ctx, cancel := context.WithTimeout(ctx, stepTime)
 	defer cancel()
 	res := stepResult{Done: true}
-	if s.Kind == stepCheck {
+	if s.Kind == stepCheck && s.Logical {
+		res.Faults = s.Check.faults(ctx, s.Mount)
+	} else if s.Kind == stepCheck {
 		res.Faults = hostdisk.CheckGFS2(ctx, s.WWID, s.Mount)
 	} else if err := s.run(ctx, &res); err != nil {
 		res.Error = api.AsError(err)
@@ -168,6 +173,13 @@ func (s *step) run(ctx context.Context, res *stepResult) error {
 	defer client.Close()
 	cluster := hostdisk.Through(client)
 	host := &hostdisk.Host{Socket: s.Socket, Log: func(format string, a ...any) { fmt.Fprintf(os.Stderr, format+"\n", a...) }}
+	if s.Logical {
+		lv, err := sharedlv.Parse(s.Volume)
+		if err != nil {
+			return err
+		}
+		return (&logicalStep{step: s, lv: lv, host: host, client: client}).run(ctx, res)
+	}
 	wish := hostdisk.Wish{Volume: s.Volume, WWID: s.WWID, Boot: true}
 	if s.Rescan && s.Kind != stepRescan {
 		if err := host.Follow(ctx, cluster, s.Volume); err != nil { // the step itself may fix the cause

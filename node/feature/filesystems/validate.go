@@ -43,20 +43,29 @@ func validateCreate(q *api.FilesystemCreate) error {
 	invalid := func(format string, a ...any) error {
 		return api.Errorf(api.CodeUsage, "clusteradm fs create --help", format, a...)
 	}
+	if err := validateName(q.Name, "create"); err != nil {
+		return err
+	}
 	switch {
-	case !validName.MatchString(q.Name):
-		shown := fmt.Sprintf("%.40q", q.Name)
-		if utf8.RuneCountInString(q.Name) > 40 {
-			shown += "..."
-		}
-		return invalid("invalid filesystem name %s: must be 1 to 30 letters, digits and, after the first "+
-			"character, '-' or '_'", shown)
 	case q.Size <= 0:
 		return invalid("invalid size %d: must be greater than 0", q.Size)
 	case q.Replicas < 0:
 		return invalid("invalid number of replicas %d: must be 1 to 3", q.Replicas)
 	}
 	return validateMount(q, "create")
+}
+
+// validateName checks the name of a new filesystem for the given verb of "clusteradm fs".
+func validateName(name, verb string) error {
+	if validName.MatchString(name) {
+		return nil
+	}
+	shown := fmt.Sprintf("%.40q", name)
+	if utf8.RuneCountInString(name) > 40 {
+		shown += "..."
+	}
+	return api.Errorf(api.CodeUsage, advice.Run("fs %s --help", verb), "invalid filesystem name %s: must be 1 to 30 letters, "+
+		"digits and, after the first character, '-' or '_'", shown)
 }
 
 // validateMount checks the mount point and the options for the given verb of "clusteradm fs". It also
@@ -117,6 +126,8 @@ func checkHosts(all records, c *cluster, name, mount string, nodes []string) err
 type checkRequest struct {
 	WWID  string `json:"wwid,omitempty"`
 	Mount string `json:"mount"`
+	// Logical is set instead of WWID for a filesystem on a logical volume.
+	Logical logicalCheck `json:"logical,omitzero"`
 	// Unmount is the name of a volume. If it is set, the node checks only that it can unmount that volume.
 	Unmount string `json:"unmount,omitempty"`
 }
@@ -141,7 +152,7 @@ func (f *filesystems) checkHere(ctx context.Context, q checkRequest) (checkResul
 		}
 		return checkResult{}, err
 	}
-	res, err := f.agent.execute(ctx, step{Kind: stepCheck, WWID: q.WWID, Mount: q.Mount})
+	res, err := f.agent.execute(ctx, step{Kind: stepCheck, WWID: q.WWID, Mount: q.Mount, Logical: q.Logical.Name != "", Check: q.Logical})
 	return checkResult{res.Faults}, err
 }
 
@@ -241,6 +252,7 @@ func (r *record) differences(q *api.FilesystemCreate) (out []string) {
 	if q.Size != r.Size {
 		compare("the initial size in bytes", r.Format.Size, q.Size)
 	}
+	compare("the logical volume", r.logicalName(), q.LogicalVolume)
 	compare("the mount point", r.Mount, q.Mount)
 	compare("the list of mount options", r.Options, q.Options)
 	compare("the initial number of replicas", r.Replicas, cmp.Or(q.Replicas, r.Replicas))

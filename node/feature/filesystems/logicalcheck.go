@@ -1,0 +1,110 @@
+package filesystems
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"os/exec"
+	"slices"
+
+	"github.com/blockhouse-san/blockhouse/clvm/lockd"
+	"github.com/blockhouse-san/blockhouse/hostdisk"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
+	"github.com/blockhouse-san/blockhouse/internal/distro"
+	"github.com/blockhouse-san/blockhouse/internal/fstab"
+	"github.com/blockhouse-san/blockhouse/internal/mountdir"
+	"github.com/blockhouse-san/blockhouse/internal/run"
+	"github.com/blockhouse-san/blockhouse/internal/sharedlv"
+	"github.com/blockhouse-san/blockhouse/internal/systemd"
+	"github.com/blockhouse-san/blockhouse/node/core/status"
+	"github.com/blockhouse-san/blockhouse/node/kernelstate"
+)
+
+// mountHelper is where mount(8), and therefore a mount unit, looks for the mount helper.
+const mountHelper = "/sbin/mount.gfs2"
+
+// logicalCheck describes the logical volume that a host is about to use.
+type logicalCheck struct {
+	Name string `json:"name"` // GROUP/VOLUME
+	// NewSize is the size of a volume that must not exist yet. If it is 0, the volume must exist.
+	NewSize int64 `json:"new_size,omitempty"`
+	// Planned is set if the volume may not have been created yet.
+	Planned bool `json:"planned,omitempty"`
+	// Unmounted is set if the volume must not be mounted.
+	Unmounted bool `json:"unmounted,omitempty"`
+}
+
+// faults returns everything that keeps this host from mounting the logical volume on dir. It changes nothing.
+func (q logicalCheck) faults(ctx context.Context, dir string) []hostdisk.Fault {
+	lv, err := sharedlv.Parse(q.Name)
+	if err != nil {
+		return []hostdisk.Fault{{What: err.Error(), Next: "lvs"}}
+	}
+	return slices.Concat(hostFaults(ctx), q.volumeFaults(lv), mountPointFaults(lv, dir))
+}
+
+// hostFaults returns what this host lacks for any logical volume with GFS2.
+func hostFaults(ctx context.Context) (faults []hostdisk.Fault) {
+	add := func(what, next string) { faults = append(faults, hostdisk.Fault{What: what, Next: next}) }
+	if os.Geteuid() != 0 {
+		add("clusterd does not run as root", "run clusterd as root")
+	}
+	if _, err := exec.LookPath("lvm"); err != nil {
+		add("missing packages: lvm2", distro.Local().Install("lvm2"))
+	} else if _, err := os.Stat(lockd.SocketPath(os.Getenv)); err != nil {
+		add("lvm2 does not use the cluster's locks", "clusteradm lvm enable")
+	}
+	if _, err := os.Stat(mountHelper); err != nil && systemd.Booted() {
+		add(mountHelper+" is missing", "ln -s $(command -v clusteradm) "+mountHelper)
+	}
+	for _, module := range []string{"gfs2", "dlm"} {
+		if _, err := os.Stat("/sys/module/" + module); err == nil {
+			continue
+		}
+		if _, err := run.Output(ctx, "modprobe", "--dry-run", module); err != nil {
+			add("missing kernel module: "+module, "boot a kernel that has this module, such as the distribution's standard kernel")
+		}
+	}
+	return faults
+}
+
+func (q logicalCheck) volumeFaults(lv sharedlv.Name) []hostdisk.Fault {
+	fault := func(next, format string, a ...any) []hostdisk.Fault {
+		return []hostdisk.Fault{{What: fmt.Sprintf(format, a...), Next: next}}
+	}
+	has, err := lv.Read()
+	mounts, _ := kernelstate.ListGFS2("/") // the tools that prepare the filesystem refuse a mount too
+	switch {
+	case err != nil:
+		return fault("attach the disks of the volume group, and check them with vgs", "%v", err)
+	case !has.Shared:
+		return fault("create a volume group with vgcreate --shared", "volume group %s is not shared", lv.Group)
+	case q.NewSize > 0 && has.Size > 0:
+		return fault("choose another name, or keep its GFS2 filesystem with clusteradm fs adopt",
+			"logical volume %s already exists, and fs create formats only a volume that it has created", lv)
+	case q.NewSize > has.Free:
+		return fault("choose a smaller --size, or add a disk with vgextend", "volume group %s has only %s free", lv.Group,
+			status.Bytes(has.Free))
+	case q.NewSize == 0 && has.Size == 0 && !q.Planned:
+		return fault(advice.Shell("lvs %s", lv.Group), "logical volume %s does not exist", lv)
+	case q.Unmounted && slices.ContainsFunc(mounts, func(m kernelstate.GFS2) bool { return m.Device == lv.Device().Number }):
+		return fault(advice.Shell("umount %s", lv.Path()), "logical volume %s is mounted", lv)
+	}
+	return nil
+}
+
+func mountPointFaults(lv sharedlv.Name, dir string) (faults []hostdisk.Fault) {
+	if err := mountdir.Check(dir, lv.Device().Number); err != nil {
+		faults = append(faults, hostdisk.Fault{What: err.Error(), Next: "use a directory that is empty or missing, and that nothing else mounts"})
+	} else if resolved, err := mountdir.Resolve(dir); err == nil && resolved != dir {
+		faults = append(faults, hostdisk.Fault{What: dir + " leads through a symbolic link, which systemd does not allow for a mount point",
+			Next: "use the directory " + resolved})
+	}
+	for _, e := range fstab.Read("/") {
+		if source, _ := sharedlv.Parse(e.Source); e.Dir == dir || source == lv {
+			faults = append(faults, hostdisk.Fault{What: "/etc/fstab has a line for " + e.Source + " on " + e.Dir,
+				Next: "remove that line, and run systemctl daemon-reload"})
+		}
+	}
+	return faults
+}
