@@ -2,6 +2,7 @@ package lockd
 
 import (
 	"context"
+	"path"
 	"slices"
 	"strings"
 
@@ -13,7 +14,7 @@ import (
 // refreshVolume handles the request with which lvextend ends if the volume may be active on other hosts.
 // The command has released the group's lock by then.
 func (se *session) refreshVolume(ctx context.Context, m message) response {
-	volume := strings.TrimPrefix(m.text("path"), "/dev/")
+	volume := strings.TrimPrefix(path.Clean(m.text("path")), "/dev/") // lvm2 writes /dev//GROUP/VOLUME
 	group, name, _ := strings.Cut(volume, "/")
 	g, err := se.s.group(group)
 	if err != nil {

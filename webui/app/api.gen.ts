@@ -1256,6 +1256,11 @@ export interface FilesystemAdopt {
   mount_options?: string;
   /** Hosts lists the nodes that mount the filesystem. The default is all nodes with the host role. */
   hosts?: string[];
+  /**
+   * LogicalVolume is GROUP/VOLUME, the logical volume of a shared volume group that contains the filesystem.
+   * The name in the path is then only that of the filesystem. It needs cluster format 5.
+   */
+  logical_volume?: string;
 }
 
 /**
@@ -1279,6 +1284,11 @@ export interface FilesystemCreate {
    * where the space exists, and the response has a warning otherwise.
    */
   reserved?: boolean;
+  /**
+   * LogicalVolume is GROUP/VOLUME, a logical volume that is created in a shared volume group instead of a
+   * volume. It excludes Replicas and Reserved, and needs cluster format 5.
+   */
+  logical_volume?: string;
 }
 
 /** FilesystemGrow is the request to grow a managed filesystem and its volume. */
@@ -1987,6 +1997,8 @@ export interface ManagedFilesystem {
   replicas: number;
   journals: number;
   hosts: FilesystemHost[] | null;
+  /** LogicalVolume is set instead of Volume for a filesystem on a logical volume, as GROUP/VOLUME. */
+  logical_volume?: string;
   /** Why explains what the filesystem is waiting for. In the state ready, it is set only while I/O is blocked. */
   why?: string;
   /** Warning is set only in the response to a change. */
@@ -2560,6 +2572,7 @@ export type ProblemCode =
   | "filesystem.unsafe-mount"
   | "filesystem.unknown-journal"
   | "filesystem.fstab"
+  | "node.unlocked-volume-group"
   | "lockspace.stalled"
   | "node.no-crash-reports"
   | "volume.incomplete"
