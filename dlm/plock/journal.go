@@ -3,11 +3,13 @@ package plock
 import (
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"os"
 	"slices"
 
 	"go.uber.org/zap"
+	"golang.org/x/sys/unix"
 
 	"github.com/blockhouse-san/blockhouse/internal/durable"
 	"github.com/blockhouse-san/blockhouse/internal/plockrelay"
@@ -26,8 +28,9 @@ type journal struct {
 	log  *zap.Logger
 
 	file       *os.File
-	written    int64 // bytes appended since the last compaction
-	incomplete bool  // a write has failed, so records are missing until the next compaction
+	out        io.Writer // out appends to file
+	written    int64     // bytes appended since the last compaction
+	incomplete bool      // a write has failed, so records are missing until the next compaction
 	at         plockrelay.Position
 }
 
@@ -74,7 +77,7 @@ func (j *journal) append(r Record) {
 	if j.incomplete {
 		return
 	}
-	n, err := j.file.Write(r.Append([]byte{byte(r.Kind)}))
+	n, err := j.out.Write(r.Append(append(make([]byte, 0, 1+InfoLen), byte(r.Kind))))
 	j.written += int64(n)
 	j.fail(err)
 }
@@ -111,6 +114,15 @@ func (j *journal) compact(c *Core) error {
 	if j.file != nil {
 		_ = j.file.Close()
 	}
-	j.file, j.written, j.incomplete = f, 0, false
+	j.file, j.out, j.written, j.incomplete = f, appender(f), 0, false
 	return nil
+}
+
+// appender returns the cheapest writer for f. A write that can wait for a disk must not hold up the other goroutines.
+func appender(f *os.File) io.Writer {
+	var stat unix.Statfs_t
+	if unix.Fstatfs(int(f.Fd()), &stat) == nil && stat.Type == unix.TMPFS_MAGIC {
+		return plockrelay.Raw(f)
+	}
+	return f
 }

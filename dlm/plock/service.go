@@ -14,6 +14,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/blockhouse-san/blockhouse/dlm/local"
 	"github.com/blockhouse-san/blockhouse/internal/multihome"
 	"github.com/blockhouse-san/blockhouse/internal/plockrelay"
 )
@@ -374,7 +375,9 @@ func (s *Service) connect(ctx context.Context, name, addr string) (*tls.Conn, er
 	if err != nil {
 		return nil, err
 	}
-	return multihome.Handshake(ctx, multihome.Prepare(raw, multihome.KeepAlive(3, 0)), s.o.Client(name))
+	raw = multihome.Prepare(raw, multihome.KeepAlive(3, 0))
+	raw = multihome.Prepare(raw, func(socket net.Conn) net.Conn { return local.Quick(socket) })
+	return multihome.Handshake(ctx, raw, s.o.Client(name))
 }
 
 func (s *Service) dial(ctx context.Context, id int32) {

@@ -23,6 +23,7 @@ const drainTime = 5 * time.Second
 type Conn struct {
 	c     *net.UnixConn
 	in    *bufio.Reader
+	out   io.Writer
 	ended chan struct{}
 	end   func()
 	// reading is set once the keeper may send requests.
@@ -32,7 +33,8 @@ type Conn struct {
 // NewConn returns the worker's side of a new connection to a Relay.
 func NewConn(c *net.UnixConn) *Conn {
 	ended := make(chan struct{})
-	return &Conn{c: c, in: bufio.NewReader(c), ended: ended, end: sync.OnceFunc(func() { close(ended) })}
+	raw := Raw(c)
+	return &Conn{c: c, in: bufio.NewReader(raw), out: raw, ended: ended, end: sync.OnceFunc(func() { close(ended) })}
 }
 
 // Resume continues after the journal that ends at the position at, and whose last answer is lastAnswer. The caller
@@ -86,7 +88,7 @@ func (c *Conn) Write(answer []byte) (int, error) {
 func (c *Conn) send(kind byte, message []byte) error {
 	frame := [1 + MessageLen]byte{kind}
 	copy(frame[1:], message)
-	_, err := c.c.Write(frame[:])
+	_, err := c.out.Write(frame[:])
 	return err
 }
 

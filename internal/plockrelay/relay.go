@@ -16,6 +16,7 @@ import (
 // use the device directly.
 type Relay struct {
 	device *os.File
+	raw    io.ReadWriter // raw reads and writes device
 
 	mu      sync.Mutex
 	at      Position
@@ -24,7 +25,7 @@ type Relay struct {
 
 // New returns a Relay for a device that supports read deadlines.
 func New(device *os.File) *Relay {
-	return &Relay{device: device, at: Position{Keeper: rand.Uint64() | 1}}
+	return &Relay{device: device, raw: Raw(device), at: Position{Keeper: rand.Uint64() | 1}}
 }
 
 // Serve serves one worker after another until ln is closed. A session starts only after the previous worker's last
@@ -56,24 +57,28 @@ func (r *Relay) serve(c net.Conn) {
 		return
 	}
 
+	var socket io.ReadWriter = c
+	if f, ok := c.(File); ok {
+		socket = Raw(f)
+	}
 	var sender sync.WaitGroup
 	defer sender.Wait()
 	defer func() { _ = r.device.SetReadDeadline(time.Unix(1, 0)) }() // the first call has succeeded
-	in, frame := bufio.NewReader(c), make([]byte, 1+MessageLen)
+	in, frame := bufio.NewReader(socket), make([]byte, 1+MessageLen)
 	for started := false; ; {
 		if _, err := io.ReadFull(in, frame); err != nil {
 			return
 		}
 		switch frame[0] {
 		case frameAnswer:
-			_, _ = r.device.Write(frame[1:]) // the kernel refuses only malformed answers, which a retry would not fix
+			_, _ = r.raw.Write(frame[1:]) // the kernel refuses only malformed answers, which a retry would not fix
 			r.at.Answers++
 		case frameAck:
 			r.acknowledge(binary.NativeEndian.Uint64(frame[1:]))
 			if !started {
 				started = true
 				unsent := slices.Clone(r.pending)
-				sender.Go(func() { r.sendRequests(c, unsent) })
+				sender.Go(func() { r.sendRequests(c, socket, unsent) })
 			}
 		}
 	}
@@ -89,13 +94,14 @@ func (r *Relay) acknowledge(requests uint64) {
 }
 
 // sendRequests sends unsent and then each new request, until the connection fails or the device's deadline passes.
-func (r *Relay) sendRequests(c net.Conn, unsent []byte) {
+// It writes to c through socket.
+func (r *Relay) sendRequests(c net.Conn, socket io.Writer, unsent []byte) {
 	request := make([]byte, MessageLen)
 	for ; ; unsent = request {
-		if _, err := c.Write(unsent); err != nil {
+		if _, err := socket.Write(unsent); err != nil {
 			return
 		}
-		if n, _ := r.device.Read(request); n != MessageLen {
+		if n, _ := r.raw.Read(request); n != MessageLen {
 			if half, ok := c.(interface{ CloseWrite() error }); ok {
 				_ = half.CloseWrite() // the worker then ends the session, and its last answers still arrive
 			}
