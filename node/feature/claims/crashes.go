@@ -152,7 +152,11 @@ func (cl *Claims) prepareForCrashes(ctx context.Context) {
 	console := netconsole.Sender{StateFile: filepath.Join(cl.Config.RunDir, "netconsole")}
 	ready := filepath.Join(cl.Config.RunDir, ipc.CrashReadyFile)
 	var next env.Boot // next is 0 while there is no shared mount.
-	for cl.Clock.Sleep(ctx, idleInterval) == nil {
+	for seen := cl.sharedMountClaims(); ; {
+		seen = cl.awaitSharedMount(ctx, seen)
+		if ctx.Err() != nil {
+			return
+		}
 		mounts, err := kernelstate.ListGFS2(cl.root)
 		switch shared := slices.ContainsFunc(mounts, func(m kernelstate.GFS2) bool { return m.HasLockspace() }); {
 		case shared && cl.Clock.Now() < next:
@@ -170,6 +174,38 @@ func (cl *Claims) prepareForCrashes(ctx context.Context) {
 		}
 		cl.mu.Unlock()
 	}
+}
+
+// awaitSharedMount waits for idleInterval, or until this node claims a shared mount whose ID is not in seen, because that
+// mount waits for ipc.CrashReadyFile. It returns the IDs of the current claims.
+func (cl *Claims) awaitSharedMount(ctx context.Context, seen []string) []string {
+	ctx, cancel := context.WithTimeout(ctx, idleInterval)
+	defer cancel()
+	for {
+		_, _, changed := cl.Cluster().Changed()
+		ids := cl.sharedMountClaims()
+		if slices.ContainsFunc(ids, func(id string) bool { return !slices.Contains(seen, id) }) {
+			return ids
+		}
+		select {
+		case <-changed:
+		case <-ctx.Done():
+			return ids
+		}
+	}
+}
+
+// sharedMountClaims returns the IDs of this node's claims for shared mounts.
+func (cl *Claims) sharedMountClaims() (ids []string) {
+	node := cl.Self().Node
+	cl.Cluster().Read(func(v machines.View) {
+		for _, c := range v.Locks.ClaimsOf(node) {
+			if c.Kind == lockspace.SharedMount {
+				ids = append(ids, c.ID)
+			}
+		}
+	})
+	return ids
 }
 
 func (cl *Claims) rebootAfterPanic() error {

@@ -63,7 +63,7 @@ func (c *mountClaims) take(ctx context.Context, space string) error {
 // may meet the damage (SAFETY §5.23).
 func (c *mountClaims) awaitCrashReports(ctx context.Context) {
 	for end := c.w.clock.Now().Add(10 * time.Second); c.w.clock.Now() < end; {
-		if _, err := os.Stat(filepath.Join(c.runDir, ipc.CrashReadyFile)); err == nil || c.w.clock.Sleep(ctx, 50*time.Millisecond) != nil {
+		if _, err := os.Stat(filepath.Join(c.runDir, ipc.CrashReadyFile)); err == nil || c.w.clock.Sleep(ctx, 10*time.Millisecond) != nil {
 			return
 		}
 	}
