@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -30,6 +31,22 @@ func TestAFailedActivationBlocksNoHost(t *testing.T) {
 		return other.ask(activate + "failed")["op_result"] == "0"
 	})
 	other.wants(activate+"active", busy)
+}
+
+// Two hosts that had activated a volume with an unfinished pvmove would both run that move.
+func TestOneHostActivatesAMovingVolume(t *testing.T) {
+	t.Parallel()
+	nodes := dlmtest.New(t, 2)
+	var moved atomic.Bool
+	o := Options{Moving: func(context.Context, string, string) bool { return !moved.Load() }}
+	one, two := connect(t, runAs(t, nodes, 1, o)), connect(t, runAs(t, nodes, 2, o))
+	const activate = "lock_lv mode=sh opts=persistent vg_name=vg0 lv_uuid=data"
+	one.wants(startVG0, done)
+	two.wants(startVG0, done)
+	one.wants(activate, done)
+	two.wants(activate, busy)
+	moved.Store(true)
+	two.wants(activate, done)
 }
 
 func TestStatusAndConversion(t *testing.T) {

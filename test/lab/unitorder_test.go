@@ -16,10 +16,11 @@ func TestShutdownOrder(t *testing.T) {
 	t.Parallel()
 	testproc.Need(t, "iscsid", "multipathd", "blkdeactivate")
 	const evacuate, mount, clusterd = "clusterd-services.service", "srv-db.mount", "clusterd.service"
+	const lvm = "clusterd-lvm.service"
 	// after lists the units that are stopped after each unit. systemd adds these edges for a _netdev mount.
 	after := map[string][]string{mount: {"remote-fs-pre.target"}, "remote-fs.target": {mount}}
 	name := func(unit string) string { return strings.Replace(" "+unit, " iscsi.", " open-iscsi.", 1)[1:] } // an alias
-	for _, path := range []string{"../../packaging/" + clusterd, "../../packaging/" + evacuate,
+	for _, path := range []string{"../../packaging/" + clusterd, "../../packaging/" + evacuate, "../../packaging/" + lvm,
 		"/lib/systemd/system/iscsid.service", "/lib/systemd/system/open-iscsi.service", "/lib/systemd/system/multipathd.service",
 		"/lib/systemd/system/blk-availability.service"} {
 		text, err := os.ReadFile(path)
@@ -35,8 +36,8 @@ func TestShutdownOrder(t *testing.T) {
 					after[unit] = append(after[unit], name(other))
 				case key == "Before":
 					after[name(other)] = append(after[name(other)], unit)
-				case unit == evacuate && slices.Contains([]string{"Requires", "Requisite", "PartOf", "BindsTo"}, key):
-					t.Errorf("a restart of %s would stop the services, because of %s=", other, key)
+				case (unit == evacuate || unit == lvm) && slices.Contains([]string{"Requires", "Requisite", "PartOf", "BindsTo"}, key):
+					t.Errorf("a restart of %s would stop %s, because of %s=", other, unit, key)
 				}
 			}
 		}
@@ -59,7 +60,8 @@ func TestShutdownOrder(t *testing.T) {
 	}
 	for first, rest := range map[string][]string{
 		evacuate:             {mount, "open-iscsi.service", "blk-availability.service"},
-		mount:                {clusterd},
+		mount:                {clusterd, lvm},
+		lvm:                  {clusterd, "open-iscsi.service", "blk-availability.service", "blockhouse-disks-logout.service"},
 		"open-iscsi.service": {clusterd},
 		clusterd:             {"iscsid.service", "multipathd.service", "network-online.target"},
 	} {

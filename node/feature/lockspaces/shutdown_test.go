@@ -1,0 +1,39 @@
+package lockspaces
+
+import (
+	"os"
+	"path/filepath"
+	"testing"
+)
+
+// A shutdown is ended early only when no other unit is still stopping.
+func TestStuckShutdown(t *testing.T) {
+	t.Parallel()
+	proc := t.TempDir()
+	for file, text := range map[string]string{
+		"10/task/11/wchan": "gfs2_glock_wait", "10/task/11/cgroup": "0::/system.slice/app.service\n",
+		"20/task/20/wchan": "do_fsync", "20/task/20/cgroup": "0::/system.slice/db.service\n",
+	} {
+		path := filepath.Join(proc, file)
+		if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
+			t.Fatal(err)
+		}
+		if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	const poweroff = " 1 poweroff.target start waiting\n 2 clusterd.service stop waiting\n"
+	for jobs, want := range map[string]string{
+		poweroff + "3 srv.mount stop running\n":                              "poweroff.target",
+		poweroff + "3 srv.mount stop waiting\n4 app.service stop running\n":  "poweroff.target",
+		poweroff + "3 srv.mount stop running\n4 db.service stop running\n":   "",
+		poweroff + "3 srv.mount stop running\n4 p.service stop running\n":    "",
+		"1 reboot.target start waiting\n3 clusterd-lvm.service stop running": "reboot.target",
+		"3 srv.mount stop running\n":                                         "",
+		"":                                                                   "",
+	} {
+		if got := stuckShutdown(jobs, blockedCgroups(proc)); got != want {
+			t.Errorf("with the jobs\n%s\nthe target is %q, want %q", jobs, got, want)
+		}
+	}
+}

@@ -1,0 +1,43 @@
+package lab
+
+import (
+	"testing"
+
+	"github.com/blockhouse-san/blockhouse/internal/testproc"
+)
+
+// TestLVMManagedFilesystem takes GFS2 on a shared logical volume through its life on two kernels: it is created,
+// grown with lvextend and with fs grow, moved, removed and adopted.
+func TestLVMManagedFilesystem(t *testing.T) {
+	testproc.Tier(t, testproc.System)
+	t.Parallel()
+	v := newLVMHosts(t, 2, 256<<20, Config{Lifetime: 4 * DefaultLifetime, Modules: []string{"dm_mirror"}})
+	one, two := v.hosts[0], v.hosts[1]
+	for _, h := range v.hosts {
+		h.MustRun("clusteradm lvm enable")
+	}
+	one.MustRun(eventually + "eventually vgcreate --shared -s 1M vg0 " + one.disk + "; lvcreate -an -n other -L 1M vg0")
+	v.refused(one, "already exists", "clusteradm fs create data --lv vg0/other --size 64M --mount /srv/data")
+	v.refused(one, "free", "clusteradm fs create data --lv vg0/data --size 1G --mount /srv/data")
+	one.MustRun("clusteradm fs create data --lv vg0/data --size 48M --mount /srv/data; echo kept >/srv/data/file")
+	v.step("the filesystem is mounted")
+
+	two.MustRun("grep kept /srv/data/file; lvextend -L 80M vg0/data")
+	one.MustRun("test $(blockdev --getsize64 /dev/vg0/data) = $((80 << 20)); clusteradm fs grow data --size 112M")
+	two.MustRun("fallocate -l 70M /srv/data/large")
+	v.step("it has grown on both hosts")
+
+	// The killed pvmove has begun the move, and nothing completes it.
+	one.MustRun(`clusteradm fs host remove data ` + two.cfg.Name + `; lvchange -aey vg0/data
+echo 'global { use_lvmpolld=0 }' >>/etc/lvm/lvmlocal.conf
+pvmove -i +1000 -n data ` + one.disk + ` >/tmp/pvmove 2>&1 & mover=$!
+` + eventually + `moving() { lvs -a vg0 >/tmp/lvs; grep pvmove /tmp/lvs; }; eventually moving; kill -9 $mover; lvchange -asy vg0/data --poll n`)
+	v.refused(two, "until its pvmove has ended", "clusteradm fs host add data "+two.cfg.Name)
+	one.MustRun("pvmove -i 1 " + one.disk[:len("/dev/sda")] + " -n data; clusteradm fs host add data " + two.cfg.Name)
+	v.step("the second host has returned after the end of an interrupted move")
+
+	two.MustRun("grep kept /srv/data/file; clusteradm fs remove data --yes; test ! -e /dev/vg0/data")
+	v.refused(one, "does not contain GFS2", "clusteradm fs adopt other --lv vg0/other --mount /srv/other")
+	one.MustRun("clusteradm fs adopt again --lv vg0/data --mount /srv/again")
+	two.MustRun("grep kept /srv/again/file")
+}
