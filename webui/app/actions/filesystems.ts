@@ -176,8 +176,13 @@ export function removeFilesystem(fs: api.ManagedFilesystem): Action {
     role: "admin",
     subject: sameFilesystem(fs),
     danger: true,
-    fields: [{ name: "keep", label: "Keep the volume and its data", kind: "checkbox" }],
-    confirm: { word: fs.name, warning: "The volume is deleted with all files, unless you keep it." },
+    fields: fs.logical_volume ? [] : [{ name: "keep", label: "Keep the volume and its data", kind: "checkbox" }],
+    confirm: {
+      word: fs.name,
+      warning: fs.logical_volume
+        ? `The logical volume ${fs.logical_volume} keeps its files.`
+        : "The volume is deleted with all files, unless you keep it.",
+    },
     commands: (v) => [args("fs remove", [fs.name], { "keep-volume": !!v.keep })],
     async run(v, send) {
       let now = await send<api.ManagedFilesystem>(

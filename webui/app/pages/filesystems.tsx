@@ -127,8 +127,8 @@ function FilesystemDetails({ fs, mounted }: { fs: ManagedFilesystem; mounted?: F
             items={[
               ["Mount point", fs.mount],
               ["Size", bytes(fs.size || fs.volume_size)],
-              ["Volume", <LinkTo key="" page="volumes" name={fs.volume} />],
-              ["Replicas", fs.replicas],
+              ["Volume", fs.logical_volume ?? <LinkTo key="" page="volumes" name={fs.volume} />],
+              ["Replicas", fs.logical_volume ? "those of its disks" : fs.replicas],
               ["Journals", fs.journals],
               ["Options", fs.options],
               ["Lock table", fs.table],
