@@ -6,6 +6,7 @@ import (
 	"os"
 	"strings"
 
+	"github.com/blockhouse-san/blockhouse/clvm/meta"
 	"github.com/blockhouse-san/blockhouse/internal/run"
 )
 
@@ -22,6 +23,9 @@ func lvm2(ctx context.Context, args ...string) error {
 	return fmt.Errorf("%s: %w", args[0], err)
 }
 
+// sizeArgument returns at least size bytes as whole sectors, because lvm2 refuses any other size.
+func sizeArgument(size int64) string { return fmt.Sprintf("%ds", (size-1)/meta.SectorSize+1) }
+
 // StartGroup starts the lockspace of the volume's group on this host, unless it is started.
 func (n Name) StartGroup(ctx context.Context) error {
 	return lvm2(ctx, "vgchange", "--lockstart", n.Group)
@@ -29,7 +33,7 @@ func (n Name) StartGroup(ctx context.Context) error {
 
 // Create creates the volume with a tag, wipes old signatures, and activates it exclusively.
 func (n Name) Create(ctx context.Context, size int64, tag string) error {
-	return lvm2(ctx, "lvcreate", "--yes", "-aey", "--addtag", tag, "--name", n.Volume, "--size", fmt.Sprintf("%db", size), n.Group)
+	return lvm2(ctx, "lvcreate", "--yes", "-aey", "--addtag", tag, "--name", n.Volume, "--size", sizeArgument(size), n.Group)
 }
 
 // RemoveTag removes a tag from the volume.
@@ -65,14 +69,16 @@ func (n Name) activate(ctx context.Context, mode string) error {
 // Deactivate deactivates the volume on this host.
 func (n Name) Deactivate(ctx context.Context) error { return lvm2(ctx, "lvchange", "-an", n.String()) }
 
-// Refresh gives the active volume the size that its group's metadata has.
+// Refresh gives the active volume the size that its group's metadata has. The end of ctx does not interrupt
+// it, because a killed command could leave the device suspended.
 func (n Name) Refresh(ctx context.Context) error {
-	return lvm2(ctx, "lvchange", "--refresh", n.String())
+	return lvm2(context.WithoutCancel(ctx), "lvchange", "--refresh", n.String())
 }
 
 // Extend grows the volume to at least size bytes. The other hosts keep the old size until they call Refresh.
+// Like Refresh, it cannot be interrupted.
 func (n Name) Extend(ctx context.Context, size int64) error {
-	return lvm2(ctx, "lvextend", "--lockopt", "skiplv", "--size", fmt.Sprintf("%db", size), n.String())
+	return lvm2(context.WithoutCancel(ctx), "lvextend", "--lockopt", "skiplv", "--size", sizeArgument(size), n.String())
 }
 
 // DeactivateUnused deactivates the volumes of a group on this host. It returns an error if one of them is open.

@@ -416,7 +416,7 @@ func (f *filesystems) remove(ctx context.Context, who api.Principal, req api.ByN
 			"filesystem %s must be retired and unmounted on all hosts before it is removed", name)
 	}
 	message := "filesystem " + name + " was removed"
-	if v := f.observe(nil).volume(r); r.Logical != nil {
+	if v := f.observe(nil).volume(r); r.Logical != nil && r.Logical.Size > 0 { // otherwise no host has seen the volume
 		message += "; logical volume " + r.Logical.Name + " keeps its data until you run " + advice.Shell("lvremove %s", r.Logical.Name)
 	} else if v != nil && r.KeepVolume {
 		message += "; volume " + v.Name + " keeps its data"

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/clvm/meta"
 	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/internal/clusterformat"
 	"github.com/blockhouse-san/blockhouse/internal/sharedlv"
@@ -20,6 +21,9 @@ func (f *filesystems) validateLogical(q *api.FilesystemCreate) error {
 		return nil
 	}
 	lv, err := sharedlv.Parse(q.LogicalVolume)
+	if err == nil {
+		err = meta.CheckVolumeName(lv.Volume)
+	}
 	switch {
 	case err != nil:
 		return api.Errorf(api.CodeUsage, "lvs", "%v", err)

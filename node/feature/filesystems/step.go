@@ -123,7 +123,7 @@ func (a *agent) execute(ctx context.Context, s step) (res stepResult, err error)
 	case err = <-exited:
 	case <-ctx.Done(): // do not wait, because a process that is blocked on a disk cannot exit
 		_ = c.Process.Signal(syscall.SIGTERM)
-		return res, api.Errorf(api.CodeTimeout, "", "the %s step was interrupted", s.Kind)
+		return res, api.Errorf(api.CodeTimeout, "repeat the command", "the %s step was interrupted", s.Kind)
 	}
 	if b, unread := os.ReadFile(file.Name()); unread != nil || json.Unmarshal(b, &res) != nil || !res.Done {
 		return res, api.Errorf(api.CodeTimeout, "journalctl -u 'blockhouse-filesystem-*'",

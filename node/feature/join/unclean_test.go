@@ -34,7 +34,7 @@ func TestStatusListsHeldResources(t *testing.T) {
 		if err := ask("service web"); err == nil || !strings.Contains(err.Error(), "service web") {
 			t.Errorf("%s: %v", status, err)
 		}
-		if s := told(); !strings.Contains(s, "service web") || !strings.Contains(s, "reboot it") {
+		if s := told(); !strings.Contains(s, "service web") || !strings.Contains(s, "systemctl reboot") {
 			t.Errorf("%s: status says %q", status, s)
 		}
 		if status == members.Fenced {

@@ -68,6 +68,5 @@ func refreshHere(ctx context.Context, _ api.Principal, q ipc.RefreshRequest) (ap
 	if lv.Device().Size == 0 {
 		return api.Done{}, nil
 	}
-	// An interrupted lvchange could leave the device suspended.
-	return api.Done{}, lv.Refresh(context.WithoutCancel(ctx))
+	return api.Done{}, lv.Refresh(ctx)
 }
