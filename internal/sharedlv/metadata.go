@@ -6,6 +6,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/clvm/groups"
 	"github.com/blockhouse-san/blockhouse/clvm/meta"
+	"github.com/blockhouse-san/blockhouse/gfs/ondisk"
 )
 
 // WithGroup reads a volume group from the disks that lvm.conf allows, and calls use while they are open. It
@@ -29,13 +30,29 @@ func WithGroup(name string, use func(*groups.Group) error) error {
 	return use(g)
 }
 
-// Facts is what the metadata of its group says about a logical volume. Sizes are in bytes.
+// Facts is what the disks of its group say about a logical volume. Sizes are in bytes.
 type Facts struct {
 	Shared bool  // Shared is set if the group uses cluster locks.
 	Free   int64 // Free is the unallocated space of the group.
 	Size   int64 // Size is 0 if the group has no such volume.
 	Tags   []string
 	Moving bool // Moving is set from the start of a pvmove to its end, even if it was interrupted.
+	// GFS2 is the superblock on the volume. It is nil if there is none, or if Unread says why it is unknown.
+	GFS2   *ondisk.Superblock
+	Unread error
+}
+
+// Superblock returns the GFS2 superblock on a volume of g, or nil. It needs no activation, which could change
+// this host's lock on the volume, but it can read only a linear or striped volume that is not being moved.
+func Superblock(g *groups.Group, v *meta.LV) (*ondisk.Superblock, error) {
+	sector := make([]byte, meta.SectorSize)
+	if _, err := (&groups.Change{Group: g}).Data(v).ReadAt(sector, ondisk.SBOffset); err != nil {
+		return nil, err
+	}
+	if sb, _, err := ondisk.ReadSuperblock(sector); err == nil {
+		return &sb, nil
+	}
+	return nil, nil //nolint:nilnil // the volume contains something else
 }
 
 // Read returns the facts about the volume. It returns an error only if the group cannot be read.
@@ -50,6 +67,7 @@ func (n Name) Read() (f Facts, err error) {
 		if i := slices.IndexFunc(g.LVs, func(v *meta.LV) bool { return v.Name == n.Volume }); i >= 0 {
 			v := g.LVs[i]
 			f.Size, f.Tags, f.Moving = int64(v.Extents())*extent, v.Tags, v.Is("LOCKED")
+			f.GFS2, f.Unread = Superblock(g, v)
 		}
 		return err
 	})

@@ -46,6 +46,7 @@ func (n Name) Path() string { return "/dev/" + n.String() }
 type Device struct {
 	Number string // MAJOR:MINOR
 	Size   int64  // bytes
+	Dir    string // in sysfs
 }
 
 // Device returns the state of the volume on this host. It reads only sysfs, so it never blocks on a disk.
@@ -59,7 +60,7 @@ func (n Name) Device() Device {
 	for _, dir := range dirs {
 		if read(dir, "dm/name") == mapped {
 			sectors, _ := strconv.ParseInt(read(dir, "size"), 10, 64)
-			return Device{read(dir, "dev"), sectors * meta.SectorSize}
+			return Device{read(dir, "dev"), sectors * meta.SectorSize, dir}
 		}
 	}
 	return Device{}

@@ -37,7 +37,8 @@ pvmove -i +1000 -n data ` + one.disk + ` >/tmp/pvmove 2>&1 & mover=$!
 	v.step("the second host has returned after the end of an interrupted move")
 
 	two.MustRun("grep kept /srv/data/file; clusteradm fs remove data --yes; test ! -e /dev/vg0/data")
-	v.refused(one, "does not contain GFS2", "clusteradm fs adopt other --lv vg0/other --mount /srv/other")
+	v.refused(one, "does not contain GFS2", "lvchange -aey vg0/other; clusteradm fs adopt other --lv vg0/other --mount /srv/other")
+	v.refused(two, "locked by other host", "lvchange -asy vg0/other")
 	one.MustRun("clusteradm fs adopt again --lv vg0/data --mount /srv/again")
 	two.MustRun("grep kept /srv/again/file")
 }

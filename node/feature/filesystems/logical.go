@@ -85,7 +85,7 @@ func (f *filesystems) adoptLogical(ctx context.Context, q api.FilesystemCreate, 
 			break
 		}
 		r.Existing = true
-		check := checkRequest{Mount: q.Mount, Logical: logicalCheck{Name: q.LogicalVolume, Unmounted: true}}
+		check := checkRequest{Mount: q.Mount, Logical: logicalCheck{Name: q.LogicalVolume, Adopt: true}}
 		if warning, err = f.checkPrerequisites(ctx, c, r.hostNames(), check); err == nil {
 			_, err = f.update(ctx, func(all records) error { all[q.Name] = r; return nil })
 		}

@@ -7,6 +7,7 @@ import (
 	"os/exec"
 	"slices"
 
+	"github.com/blockhouse-san/blockhouse/clvm/groups"
 	"github.com/blockhouse-san/blockhouse/clvm/lockd"
 	"github.com/blockhouse-san/blockhouse/hostdisk"
 	"github.com/blockhouse-san/blockhouse/internal/advice"
@@ -17,7 +18,6 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/sharedlv"
 	"github.com/blockhouse-san/blockhouse/internal/systemd"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
-	"github.com/blockhouse-san/blockhouse/node/kernelstate"
 )
 
 // mountHelper is where mount(8), and therefore a mount unit, looks for the mount helper.
@@ -30,8 +30,8 @@ type logicalCheck struct {
 	NewSize int64 `json:"new_size,omitempty"`
 	// Planned is set if the volume may not have been created yet.
 	Planned bool `json:"planned,omitempty"`
-	// Unmounted is set if the volume must not be mounted.
-	Unmounted bool `json:"unmounted,omitempty"`
+	// Adopt is set if the volume must contain GFS2, and must not be in use.
+	Adopt bool `json:"adopt,omitempty"`
 }
 
 // faults returns everything that keeps this host from mounting the logical volume on dir. It changes nothing.
@@ -73,7 +73,6 @@ func (q logicalCheck) volumeFaults(lv sharedlv.Name) []hostdisk.Fault {
 		return []hostdisk.Fault{{What: fmt.Sprintf(format, a...), Next: next}}
 	}
 	has, err := lv.Read()
-	mounts, _ := kernelstate.ListGFS2("/") // the tools that prepare the filesystem refuse a mount too
 	switch {
 	case err != nil:
 		return fault("attach the disks of the volume group, and check them with vgs", "%v", err)
@@ -87,10 +86,25 @@ func (q logicalCheck) volumeFaults(lv sharedlv.Name) []hostdisk.Fault {
 			status.Bytes(has.Free))
 	case q.NewSize == 0 && has.Size == 0 && !q.Planned:
 		return fault(advice.Shell("lvs %s", lv.Group), "logical volume %s does not exist", lv)
-	case q.Unmounted && slices.ContainsFunc(mounts, func(m kernelstate.GFS2) bool { return m.Device == lv.Device().Number }):
-		return fault(advice.Shell("umount %s", lv.Path()), "logical volume %s is mounted", lv)
+	case !q.Adopt:
+	case has.Unread != nil:
+		return fault(advice.Shell("lvs -a %s", lv.Group), "logical volume %s must be linear or striped, and not be moving: %v", lv, has.Unread)
+	case has.GFS2 == nil:
+		return fault(advice.Shell("lvs %s", lv.Group), "logical volume %s does not contain GFS2", lv)
+	case isOpen(lv):
+		return fault("unmount it, and stop what uses it", "logical volume %s is in use", lv)
 	}
 	return nil
+}
+
+// isOpen reports whether a volume may be mounted or otherwise in use on this host.
+func isOpen(lv sharedlv.Name) bool {
+	d := lv.Device()
+	if d.Size == 0 {
+		return false
+	}
+	n, err := groups.OpenCount(d.Dir)
+	return n > 0 || err != nil
 }
 
 func mountPointFaults(lv sharedlv.Name, dir string) (faults []hostdisk.Fault) {

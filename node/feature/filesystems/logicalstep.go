@@ -1,6 +1,7 @@
 package filesystems
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -9,13 +10,10 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/google/uuid"
-
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/gfs/disk"
 	"github.com/blockhouse-san/blockhouse/gfs/mkfs"
 	"github.com/blockhouse-san/blockhouse/gfs/ondisk"
-	"github.com/blockhouse-san/blockhouse/gfs/tool"
 	"github.com/blockhouse-san/blockhouse/hostdisk"
 	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/internal/gfs2extend"
@@ -99,7 +97,10 @@ func (s *logicalStep) format(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if sb, err := s.superblock(); err != nil || sb.UUID != s.ID { // mkfs writes the superblock last
+	if has, err = s.lv.Read(); err != nil || has.Unread != nil { // another host may have formatted it meanwhile
+		return cmp.Or(err, has.Unread)
+	}
+	if slices.Contains(has.Tags, tag) && (has.GFS2 == nil || has.GFS2.UUID != s.ID) { // mkfs writes the superblock last
 		if err := s.makeFilesystem(ctx); err != nil {
 			return fmt.Errorf("format %s: %w", s.lv, err)
 		}
@@ -120,50 +121,33 @@ func (s *logicalStep) makeFilesystem(ctx context.Context) error {
 	return errors.Join(err, d.Close())
 }
 
-// superblock reads the superblock of the active volume.
-func (s *logicalStep) superblock() (ondisk.Superblock, error) {
-	d, err := disk.Open(s.lv.Path(), false)
-	if err != nil {
-		return ondisk.Superblock{}, err
+// activate activates the volume in shared mode if it has the expected contents. They are checked first, because
+// the activation would share the exclusive lock under which this host uses any other volume.
+func (s *logicalStep) activate(ctx context.Context, expected func(*ondisk.Superblock) bool) error {
+	has, err := s.lv.Read()
+	switch {
+	case err != nil:
+		return err
+	case has.Moving && s.Kind == stepMount: // only the activation resumes the move, and makes the volume readable
+	case has.Unread != nil:
+		return fmt.Errorf("read %s: %w", s.lv, has.Unread)
+	case has.GFS2 == nil || !expected(has.GFS2):
+		return api.Errorf(api.CodeRefused, advice.Shell("lvs %s", s.lv.Group), "logical volume %s does not contain the filesystem %s",
+			s.lv, s.Format.Table).WithReason(api.ReasonMismatch)
 	}
-	defer d.Close()
-	if _, err := d.ReadAt(make([]byte, 512), ondisk.SBOffset); err != nil {
-		return ondisk.Superblock{}, fmt.Errorf("read %s: %w", s.lv, err)
+	if err := s.lv.StartGroup(ctx); err != nil {
+		return err
 	}
-	sb, err := tool.ReadSuper(d)
-	if err != nil {
-		err = api.Errorf(api.CodeRefused, advice.Shell("blkid -p %s", s.lv.Path()), "logical volume %s does not contain GFS2",
-			s.lv).WithReason(api.ReasonMismatch)
+	if err = s.lv.ActivateShared(ctx); err != nil && s.Kind == stepAdopt { // the command then cancels the adoption
+		return api.Errorf(api.CodeRefused, "clusteradm lvm locks", "%v", err).WithReason(api.ReasonMismatch)
 	}
-	return sb, err
-}
-
-// activate activates the volume in shared mode, and returns its superblock.
-func (s *logicalStep) activate(ctx context.Context) (ondisk.Superblock, error) {
-	err := s.lv.StartGroup(ctx)
-	if err == nil {
-		err = s.lv.ActivateShared(ctx)
-	}
-	if err != nil {
-		return ondisk.Superblock{}, err
-	}
-	return s.superblock()
-}
-
-// errReplaced is the error for a logical volume that has the recorded name, but other contents.
-func (s *logicalStep) errReplaced() error {
-	return api.Errorf(api.CodeRefused, advice.Shell("blkid -p %s", s.lv.Path()),
-		"logical volume %s contains another filesystem than %s", s.lv, s.Format.Table)
+	return err
 }
 
 // adopt gives the filesystem its identity and its journals, and reads its size.
 func (s *logicalStep) adopt(ctx context.Context, res *stepResult) error {
-	sb, err := s.activate(ctx)
-	if err != nil {
+	if err := s.activate(ctx, func(sb *ondisk.Superblock) bool { return s.Kind == stepAdopt || sb.UUID == s.ID }); err != nil {
 		return err
-	}
-	if s.Kind == stepFormat && uuid.UUID(sb.UUID) != s.ID {
-		return s.errReplaced()
 	}
 	has, err := s.host.AdoptGFS2(ctx, &hostdisk.Disk{Volume: s.Volume, Device: s.lv.Path(), Filesystem: "gfs2"},
 		hostdisk.GFS2Wish{Table: s.Format.Table, UUID: s.ID, Journals: s.Journals})
@@ -180,13 +164,10 @@ func (s *logicalStep) mount(ctx context.Context) error {
 		return err
 	}
 	s.protect(true)
-	sb, err := s.activate(ctx)
-	switch {
-	case err != nil:
+	if err := s.activate(ctx, func(sb *ondisk.Superblock) bool { return ondisk.CString(sb.LockTable[:]) == s.Format.Table }); err != nil {
 		return err
-	case ondisk.CString(sb.LockTable[:]) != s.Format.Table:
-		return s.errReplaced()
-	case !systemd.Booted():
+	}
+	if !systemd.Booted() {
 		return s.host.MountGFS2(ctx, s.lv.Path(), s.Mount, s.Options)
 	}
 	return s.startUnit(ctx)
@@ -207,7 +188,10 @@ func (s *logicalStep) startUnit(ctx context.Context) error {
 		return err
 	}
 	if _, err = run.Output(ctx, "systemctl", "start", "--", unit); err == nil {
-		return nil
+		if changed { // the boot did not know this unit
+			return nil
+		}
+		return systemd.StartDependents(ctx, s.Mount)
 	}
 	// systemctl does not pass on the reason, so the helper repeats its checks.
 	if r, refused := (run.Program{Args: []string{mountHelper, "-f", s.lv.Path(), s.Mount}}).Run(ctx); refused != nil && r.Stderr != "" {

@@ -100,7 +100,10 @@ func mountEntry(ctx context.Context, dataDir, dir string) error {
 	if err == nil {
 		_, err = run.Output(ctx, "systemctl", "start", "--", resolved)
 	}
-	return err
+	if err != nil {
+		return err
+	}
+	return systemd.StartDependents(ctx, resolved)
 }
 
 func deviceExists(ctx context.Context, source string) bool {
@@ -147,13 +150,9 @@ func volumeOf(source string, started []lockd.Started) (sharedlv.Name, error) {
 
 // volumesWithTag returns the volumes of a group that contain GFS2 with a tag, which is UUID=… or LABEL=….
 func volumesWithTag(g *groups.Group, tag string) (found []sharedlv.Name) {
-	sector := make([]byte, 512)
 	for _, v := range g.LVs {
-		if _, err := (&groups.Change{Group: g}).Data(v).ReadAt(sector, ondisk.SBOffset); err != nil {
-			continue // only a linear or striped volume can be read while it is inactive
-		}
-		sb, _, err := ondisk.ReadSuperblock(sector)
-		if err == nil && (tag == "UUID="+uuid.UUID(sb.UUID).String() || tag == "LABEL="+ondisk.CString(sb.LockTable[:])) {
+		sb, _ := sharedlv.Superblock(g, v) // a volume that cannot be read is not found
+		if sb != nil && (tag == "UUID="+uuid.UUID(sb.UUID).String() || tag == "LABEL="+ondisk.CString(sb.LockTable[:])) {
 			found = append(found, sharedlv.Name{Group: g.Name, Volume: v.Name})
 		}
 	}
