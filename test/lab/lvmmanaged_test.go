@@ -17,9 +17,9 @@ func TestLVMManagedFilesystem(t *testing.T) {
 		h.MustRun("clusteradm lvm enable")
 	}
 	one.MustRun(eventually + "eventually vgcreate --shared -s 1M vg0 " + one.disk + "; lvcreate -an -n other -L 1M vg0")
-	v.refused(one, "already exists", "clusteradm fs create data --lv vg0/other --size 64M --mount /srv/data")
-	v.refused(one, "free", "clusteradm fs create data --lv vg0/data --size 1G --mount /srv/data")
-	one.MustRun("clusteradm fs create data --lv vg0/data --size 48M --mount /srv/data; echo kept >/srv/data/file")
+	v.refused(one, "already exists", "clusteradm fs create data --hosts host1,host2 --lv vg0/other --size 64M --mount /srv/data")
+	v.refused(one, "free", "clusteradm fs create data --hosts host1,host2 --lv vg0/data --size 1G --mount /srv/data")
+	one.MustRun("clusteradm fs create data --hosts host1,host2 --lv vg0/data --size 48M --mount /srv/data; echo kept >/srv/data/file")
 	v.step("the filesystem is mounted")
 
 	two.MustRun("grep kept /srv/data/file; lvextend -L 80M vg0/data")
@@ -28,17 +28,17 @@ func TestLVMManagedFilesystem(t *testing.T) {
 	v.step("it has grown on both hosts")
 
 	// The killed pvmove has begun the move, and nothing completes it.
-	one.MustRun(`clusteradm fs host remove data ` + two.cfg.Name + `; lvchange -aey vg0/data
+	one.MustRun(eventually + `clusteradm fs host remove data host2; lvchange -aey vg0/data
 echo 'global { use_lvmpolld=0 }' >>/etc/lvm/lvmlocal.conf
-pvmove -i +1000 -n data ` + one.disk + ` >/tmp/pvmove 2>&1 & mover=$!
-` + eventually + `moving() { lvs -a vg0 >/tmp/lvs; grep pvmove /tmp/lvs; }; eventually moving; kill -9 $mover; lvchange -asy vg0/data --poll n`)
-	v.refused(two, "until its pvmove has ended", "clusteradm fs host add data "+two.cfg.Name)
-	one.MustRun("pvmove -i 1 " + one.disk[:len("/dev/sda")] + " -n data; clusteradm fs host add data " + two.cfg.Name)
+pvmove -i +1000 -n data /dev/sda >/tmp/pvmove 2>&1 & mover=$!
+moving() { lvs -a vg0 >/tmp/lvs; grep pvmove /tmp/lvs; }; eventually moving; kill -9 $mover; lvchange -asy vg0/data --poll n`)
+	v.refused(two, "until its pvmove has ended", "clusteradm fs host add data host2")
+	one.MustRun("pvmove -i 1; clusteradm fs host add data host2")
 	v.step("the second host has returned after the end of an interrupted move")
 
 	two.MustRun("grep kept /srv/data/file; clusteradm fs remove data --yes; test ! -e /dev/vg0/data")
-	v.refused(one, "does not contain GFS2", "lvchange -aey vg0/other; clusteradm fs adopt other --lv vg0/other --mount /srv/other")
+	v.refused(one, "does not contain GFS2", "lvchange -aey vg0/other; clusteradm fs adopt other --hosts host1,host2 --lv vg0/other --mount /srv/other")
 	v.refused(two, "locked by other host", "lvchange -asy vg0/other")
-	one.MustRun("clusteradm fs adopt again --lv vg0/data --mount /srv/again")
+	one.MustRun("clusteradm fs adopt again --hosts host1,host2 --lv vg0/data --mount /srv/again")
 	two.MustRun("grep kept /srv/again/file")
 }

@@ -36,22 +36,29 @@ const (
 var shutdownTargets = map[string]int{"poweroff.target": unix.LINUX_REBOOT_CMD_POWER_OFF, "halt.target": unix.LINUX_REBOOT_CMD_HALT,
 	"reboot.target": unix.LINUX_REBOOT_CMD_RESTART, "kexec.target": unix.LINUX_REBOOT_CMD_RESTART}
 
-// endStuckShutdown powers off or resets this host when its shutdown waits for nothing but a stopped lockspace.
+// endStuckShutdown continues a shutdown that waits for nothing but a stopped lockspace. It first gives up the
+// units that wait, so that those behind them stop in order, and finally stops the machine.
 func (lo *lockspaces) endStuckShutdown(ctx context.Context) {
-	for progress := lo.Clock.Now(); lo.Clock.Sleep(ctx, 2*time.Second) == nil; {
-		target := ""
+	for progress, begun := lo.Clock.Now(), false; lo.Clock.Sleep(ctx, 2*time.Second) == nil; {
+		var target string
+		var giveUp []string
 		if lo.LeaseLeft() <= 0 && hasSharedMounts() && systemd.Stopping(ctx) {
 			jobs, _ := run.Output(ctx, "systemctl", "list-jobs", "--no-legend", "--full") // no jobs are no reason to act
-			target = stuckShutdown(jobs, blockedCgroups("/proc"))
+			target, giveUp = stuckShutdown(jobs, blockedCgroups("/proc"))
 		}
 		patience := leasePatience
-		if self, known := lo.Record(lo.Self().Node); known && !self.Active() {
+		if self, known := lo.Record(lo.Self().Node); begun || known && !self.Active() {
 			patience = evictedPatience
 		}
 		switch {
 		case target == "":
 			progress = lo.Clock.Now()
-		case lo.Clock.Now().Sub(progress) >= patience:
+		case lo.Clock.Now().Sub(progress) < patience:
+		case len(giveUp) > 0:
+			_, err := run.Output(ctx, append([]string{"systemctl", "cancel"}, giveUp...)...)
+			lo.Log.Warn("continuing the shutdown without the units that wait for GFS2", zap.Strings("jobs", giveUp), zap.Error(err))
+			progress, begun = lo.Clock.Now(), true
+		default:
 			lo.Log.Warn("completing the shutdown without unmounting GFS2, because this node has no lease", zap.String("target", target))
 			lo.stopMachine(ctx, shutdownTargets[target])
 			return
@@ -65,9 +72,14 @@ func hasSharedMounts() bool {
 	return slices.ContainsFunc(mounts, func(m kernelstate.GFS2) bool { return m.HasLockspace() }) && !dlmc.ControldRuns()
 }
 
+// lastUnits stop after the applications, and are followed only by the storage stack and the network. Those must
+// outlast a mounted GFS2, which would panic without its disk.
+var lastUnits = []string{"clusterd-lvm.service", "blockhouse-disks-logout.service", "clusterd.service"}
+
 // stuckShutdown returns the target of a shutdown whose running jobs all wait for GFS2 or for the cluster, or "".
-// jobs is the output of systemctl list-jobs, and blocked is the result of blockedCgroups.
-func stuckShutdown(jobs, blocked string) (target string) {
+// giveUp has the IDs of those jobs that applications may be waiting for. jobs is the output of systemctl
+// list-jobs, and blocked is the result of blockedCgroups.
+func stuckShutdown(jobs, blocked string) (target string, giveUp []string) {
 	for line := range strings.Lines(jobs) {
 		fields := strings.Fields(line) // 42 srv.mount stop running
 		if len(fields) != 4 {
@@ -77,13 +89,15 @@ func stuckShutdown(jobs, blocked string) (target string) {
 		if _, is := shutdownTargets[unit]; is {
 			target = unit
 		}
-		waits := strings.HasSuffix(unit, ".mount") || strings.HasPrefix(unit, "clusterd") || strings.HasPrefix(unit, "blockhouse-") ||
-			strings.Contains(blocked, "/"+unit+"/")
-		if fields[3] == "running" && !waits {
-			return "" // the unit may be saving its data on another disk
+		switch waits := strings.Contains(blocked, "/"+unit+"/"); {
+		case fields[3] != "running", slices.Contains(lastUnits, unit), waits && strings.HasSuffix(unit, ".mount"):
+		case waits, unit == "clusterd-services.service": // the end of the lease has killed the HA services
+			giveUp = append(giveUp, fields[0])
+		default:
+			return "", nil // the unit may be saving its data on another disk
 		}
 	}
-	return target
+	return target, giveUp
 }
 
 // blockedCgroups returns the cgroups of the threads that wait in GFS2 or in the kernel's lock manager. Each of

@@ -3,6 +3,7 @@ package lockspaces
 import (
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 )
 
@@ -12,6 +13,7 @@ func TestStuckShutdown(t *testing.T) {
 	proc := t.TempDir()
 	for file, text := range map[string]string{
 		"10/task/11/wchan": "gfs2_glock_wait", "10/task/11/cgroup": "0::/system.slice/app.service\n",
+		"12/task/12/stack": "[<0>] dlm_unlock+0x4", "12/task/12/cgroup": "0::/system.slice/srv.mount\n",
 		"20/task/20/wchan": "do_fsync", "20/task/20/cgroup": "0::/system.slice/db.service\n",
 	} {
 		path := filepath.Join(proc, file)
@@ -24,16 +26,18 @@ func TestStuckShutdown(t *testing.T) {
 	}
 	const poweroff = " 1 poweroff.target start waiting\n 2 clusterd.service stop waiting\n"
 	for jobs, want := range map[string]string{
-		poweroff + "3 srv.mount stop running\n":                              "poweroff.target",
-		poweroff + "3 srv.mount stop waiting\n4 app.service stop running\n":  "poweroff.target",
-		poweroff + "3 srv.mount stop running\n4 db.service stop running\n":   "",
-		poweroff + "3 srv.mount stop running\n4 p.service stop running\n":    "",
-		"1 reboot.target start waiting\n3 clusterd-lvm.service stop running": "reboot.target",
-		"3 srv.mount stop running\n":                                         "",
-		"":                                                                   "",
+		poweroff + "3 srv.mount stop running\n":                                                        "poweroff.target",
+		poweroff + "3 srv.mount stop waiting\n4 app.service stop running\n5 db.service stop waiting\n": "poweroff.target 4",
+		poweroff + "3 srv.mount stop running\n4 db.service stop running\n":                             "",
+		poweroff + "3 srv.mount stop running\n4 home.mount stop running\n":                             "",
+		poweroff + "3 srv.mount stop running\n4 p.service stop running\n":                              "",
+		"1 reboot.target start waiting\n3 clusterd-lvm.service stop running":                           "reboot.target",
+		"3 srv.mount stop running\n":                                                                   "",
+		"":                                                                                             "",
 	} {
-		if got := stuckShutdown(jobs, blockedCgroups(proc)); got != want {
-			t.Errorf("with the jobs\n%s\nthe target is %q, want %q", jobs, got, want)
+		target, giveUp := stuckShutdown(jobs, blockedCgroups(proc))
+		if got := strings.Join(append([]string{target}, giveUp...), " "); got != want {
+			t.Errorf("with the jobs\n%s\nthe target and the jobs to give up are %q, want %q", jobs, got, want)
 		}
 	}
 }

@@ -158,21 +158,3 @@ func volumesWithTag(g *groups.Group, tag string) (found []sharedlv.Name) {
 	}
 	return found
 }
-
-// Deactivate implements DeactivateWorker. During a shutdown, it deactivates the unused volumes of the shared
-// groups. A host that stopped with an active volume would keep its lock, and would have to be fenced.
-func Deactivate(ctx context.Context, cfg config.Config, _ *zap.Logger) error {
-	if !systemd.Stopping(ctx) {
-		return nil
-	}
-	started, err := startedGroups(cfg.DataDir)
-	failures := make([]error, len(started))
-	var wg sync.WaitGroup
-	for i, g := range started {
-		if active, _ := kernelstate.ActiveIn(g); len(active) > 0 { // the stop of clusterd reports what remains
-			wg.Go(func() { failures[i] = sharedlv.DeactivateUnused(ctx, g.Name) })
-		}
-	}
-	wg.Wait()
-	return errors.Join(append(failures, err)...)
-}
