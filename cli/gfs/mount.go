@@ -112,7 +112,8 @@ func (a *App) mountHelper(ctx context.Context, name string, args []string) int {
 
 // mountForeign passes a mount to the kernel unchanged, because other software controls this host's locks.
 func (a *App) mountForeign(ctx context.Context, args []string) int {
-	r, err := run.Program{Args: append([]string{"mount", "-i", "-t", "gfs2"}, args...), Stdout: a.Out, Stderr: a.Err,
+	// mount(8) runs its helpers without a PATH.
+	r, err := run.Program{Args: append([]string{"/bin/mount", "-i", "-t", "gfs2"}, args...), Stdout: a.Out, Stderr: a.Err,
 		KeepLocale: true}.Run(ctx)
 	if r.Exit < 0 {
 		fmt.Fprintf(a.Err, "mount.gfs2: run mount: %v\n", err)

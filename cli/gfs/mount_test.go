@@ -172,3 +172,15 @@ func TestMargs(t *testing.T) {
 		t.Error(left, err)
 	}
 }
+
+// On a host of a corosync cluster, mount(8) gets the arguments unchanged. It runs its helpers without a PATH.
+func TestMountHelperPassesForeignMountsOn(t *testing.T) {
+	t.Setenv("PATH", "")
+	var out, complaint strings.Builder
+	a := &App{Out: &out, Err: &complaint, foreignLocks: func() bool { return true }}
+	missing := filepath.Join(t.TempDir(), "missing")
+	status := a.mountHelper(t.Context(), "mount.gfs2", []string{missing, missing, "-o", "an-option-of-a-newer-kernel"})
+	if status == 0 || !strings.HasPrefix(complaint.String(), "mount: ") {
+		t.Errorf("the helper exits with %d: %s", status, complaint.String())
+	}
+}

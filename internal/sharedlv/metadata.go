@@ -3,6 +3,9 @@ package sharedlv
 import (
 	"os"
 	"slices"
+	"strings"
+
+	"github.com/google/uuid"
 
 	"github.com/blockhouse-san/blockhouse/clvm/groups"
 	"github.com/blockhouse-san/blockhouse/clvm/meta"
@@ -72,4 +75,15 @@ func (n Name) Read() (f Facts, err error) {
 		return err
 	})
 	return f, err
+}
+
+// IsSource reports whether the source of an fstab line refers to the volume, by its name or by the UUID or the
+// label in its superblock. sb may be nil.
+func (n Name) IsSource(source string, sb *ondisk.Superblock) bool {
+	source = strings.NewReplacer("/dev/disk/by-uuid/", "UUID=", "/dev/disk/by-label/", "LABEL=",
+		"/dev/disk/by-id/dm-name-", "/dev/mapper/", `"`, "").Replace(source)
+	if named, err := Parse(source); err == nil {
+		return named == n
+	}
+	return sb != nil && (source == "UUID="+uuid.UUID(sb.UUID).String() || source == "LABEL="+ondisk.CString(sb.LockTable[:]))
 }

@@ -1,6 +1,10 @@
 package sharedlv
 
-import "testing"
+import (
+	"testing"
+
+	"github.com/blockhouse-san/blockhouse/gfs/ondisk"
+)
 
 func TestParse(t *testing.T) {
 	t.Parallel()
@@ -20,6 +24,19 @@ func TestParse(t *testing.T) {
 	} {
 		if got, err := Parse(text); got != want || (err == nil) != (want != Name{}) {
 			t.Errorf("Parse(%q) = %+v, %v; want %+v", text, got, err, want)
+		}
+	}
+}
+
+func TestIsSource(t *testing.T) {
+	t.Parallel()
+	sb := &ondisk.Superblock{UUID: [16]byte{15: 1}}
+	copy(sb.LockTable[:], "demo:data")
+	const id = "00000000-0000-0000-0000-000000000001"
+	for source, want := range map[string]bool{"/dev/vg0/data": true, "/dev/disk/by-id/dm-name-vg0-data": true, "UUID=" + id: true,
+		"/dev/disk/by-uuid/" + id: true, `LABEL="demo:data"`: true, "/dev/vg0/other": false, "LABEL=demo:other": false, "/dev/sda": false} {
+		if got := (Name{"vg0", "data"}).IsSource(source, sb); got != want {
+			t.Errorf("%s: got %v", source, got)
 		}
 	}
 }

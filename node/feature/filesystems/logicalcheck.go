@@ -5,10 +5,13 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"slices"
 
 	"github.com/blockhouse-san/blockhouse/clvm/groups"
 	"github.com/blockhouse-san/blockhouse/clvm/lockd"
+	"github.com/blockhouse-san/blockhouse/clvm/lvmconf"
+	"github.com/blockhouse-san/blockhouse/gfs/ondisk"
 	"github.com/blockhouse-san/blockhouse/hostdisk"
 	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/internal/distro"
@@ -17,6 +20,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/run"
 	"github.com/blockhouse-san/blockhouse/internal/sharedlv"
 	"github.com/blockhouse-san/blockhouse/internal/systemd"
+	"github.com/blockhouse-san/blockhouse/internal/textfile"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
 )
 
@@ -40,7 +44,8 @@ func (q logicalCheck) faults(ctx context.Context, dir string) []hostdisk.Fault {
 	if err != nil {
 		return []hostdisk.Fault{{What: err.Error(), Next: "lvs"}}
 	}
-	return slices.Concat(hostFaults(ctx), q.volumeFaults(lv), mountPointFaults(lv, dir))
+	has, err := lv.Read()
+	return slices.Concat(hostFaults(ctx), q.volumeFaults(lv, has, err), mountPointFaults(lv, has.GFS2, dir))
 }
 
 // hostFaults returns what this host lacks for any logical volume with GFS2.
@@ -51,7 +56,8 @@ func hostFaults(ctx context.Context) (faults []hostdisk.Fault) {
 	}
 	if _, err := exec.LookPath("lvm"); err != nil {
 		add("missing packages: lvm2", distro.Local().Install("lvm2"))
-	} else if _, err := os.Stat(lockd.SocketPath(os.Getenv)); err != nil {
+	} else if conf, err := textfile.ReadFile(filepath.Join(lockd.Dir(os.Getenv), lockd.ConfName), lvmconf.MaxFile); err != nil ||
+		!lockd.On(string(conf)) {
 		add("lvm2 does not use the cluster's locks", "clusteradm lvm enable")
 	}
 	if _, err := os.Stat(mountHelper); err != nil && systemd.Booted() {
@@ -68,11 +74,11 @@ func hostFaults(ctx context.Context) (faults []hostdisk.Fault) {
 	return faults
 }
 
-func (q logicalCheck) volumeFaults(lv sharedlv.Name) []hostdisk.Fault {
+// volumeFaults judges the results of lv.Read.
+func (q logicalCheck) volumeFaults(lv sharedlv.Name, has sharedlv.Facts, err error) []hostdisk.Fault {
 	fault := func(next, format string, a ...any) []hostdisk.Fault {
 		return []hostdisk.Fault{{What: fmt.Sprintf(format, a...), Next: next}}
 	}
-	has, err := lv.Read()
 	switch {
 	case err != nil:
 		return fault("attach the disks of the volume group, and check them with vgs", "%v", err)
@@ -107,7 +113,8 @@ func isOpen(lv sharedlv.Name) bool {
 	return n > 0 || err != nil
 }
 
-func mountPointFaults(lv sharedlv.Name, dir string) (faults []hostdisk.Fault) {
+// mountPointFaults checks dir and fstab. sb is the superblock on the volume, or nil.
+func mountPointFaults(lv sharedlv.Name, sb *ondisk.Superblock, dir string) (faults []hostdisk.Fault) {
 	if err := mountdir.Check(dir, lv.Device().Number); err != nil {
 		faults = append(faults, hostdisk.Fault{What: err.Error(), Next: "use a directory that is empty or missing, and that nothing else mounts"})
 	} else if resolved, err := mountdir.Resolve(dir); err == nil && resolved != dir {
@@ -115,7 +122,7 @@ func mountPointFaults(lv sharedlv.Name, dir string) (faults []hostdisk.Fault) {
 			Next: "use the directory " + resolved})
 	}
 	for _, e := range fstab.Read("/") {
-		if source, _ := sharedlv.Parse(e.Source); e.Dir == dir || source == lv {
+		if e.Dir == dir || lv.IsSource(e.Source, sb) {
 			faults = append(faults, hostdisk.Fault{What: "/etc/fstab has a line for " + e.Source + " on " + e.Dir,
 				Next: "remove that line, and run systemctl daemon-reload"})
 		}

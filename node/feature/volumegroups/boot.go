@@ -7,18 +7,15 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
-	"github.com/google/uuid"
 	"go.uber.org/zap"
 
 	"github.com/blockhouse-san/blockhouse/clvm/groups"
 	"github.com/blockhouse-san/blockhouse/clvm/lockd"
 	"github.com/blockhouse-san/blockhouse/config"
 	"github.com/blockhouse-san/blockhouse/dlm/dlmc"
-	"github.com/blockhouse-san/blockhouse/gfs/ondisk"
 	"github.com/blockhouse-san/blockhouse/internal/env"
 	"github.com/blockhouse-san/blockhouse/internal/fstab"
 	"github.com/blockhouse-san/blockhouse/internal/mountdir"
@@ -123,38 +120,29 @@ func startedGroups(dataDir string) ([]lockd.Started, error) {
 
 // volumeOf returns the logical volume of a started group that the source of an fstab line refers to.
 func volumeOf(source string, started []lockd.Started) (sharedlv.Name, error) {
-	source = strings.NewReplacer("/dev/disk/by-uuid/", "UUID=", "/dev/disk/by-label/", "LABEL=",
-		"/dev/disk/by-id/dm-name-", "/dev/mapper/", `"`, "").Replace(source)
+	if lv, err := sharedlv.Parse(source); err == nil && slices.ContainsFunc(started, func(g lockd.Started) bool { return g.Name == lv.Group }) {
+		return lv, nil
+	}
 	var found []sharedlv.Name
 	var unread error
 	for _, g := range started {
-		if lv, err := sharedlv.Parse(source); err == nil && lv.Group == g.Name {
-			return lv, nil
-		}
-		if strings.Contains(source, "=") {
-			unread = errors.Join(unread, sharedlv.WithGroup(g.Name, func(g *groups.Group) error {
-				found = append(found, volumesWithTag(g, source)...)
-				return nil
-			}))
-		}
+		unread = errors.Join(unread, sharedlv.WithGroup(g.Name, func(g *groups.Group) error {
+			for _, v := range g.LVs {
+				sb, _ := sharedlv.Superblock(g, v) // a volume that cannot be read has only its name
+				if lv := (sharedlv.Name{Group: g.Name, Volume: v.Name}); lv.IsSource(source, sb) {
+					found = append(found, lv)
+				}
+			}
+			return nil
+		}))
 	}
-	switch len(found) {
-	case 0:
-		return sharedlv.Name{}, errors.Join(fmt.Errorf("%s does not exist, and is in no shared volume group that was started "+
-			"with vgchange --lockstart", source), unread)
-	case 1:
+	switch {
+	case len(found) == 1:
 		return found[0], nil
+	case len(found) > 1:
+		return sharedlv.Name{}, fmt.Errorf("both %s and %s have %s; name the device in /etc/fstab", found[0], found[1], source)
+	case unread != nil:
+		return sharedlv.Name{}, fmt.Errorf("look for %s: %w", source, unread)
 	}
-	return sharedlv.Name{}, fmt.Errorf("both %s and %s have %s; name the device in /etc/fstab", found[0], found[1], source)
-}
-
-// volumesWithTag returns the volumes of a group that contain GFS2 with a tag, which is UUID=… or LABEL=….
-func volumesWithTag(g *groups.Group, tag string) (found []sharedlv.Name) {
-	for _, v := range g.LVs {
-		sb, _ := sharedlv.Superblock(g, v) // a volume that cannot be read is not found
-		if sb != nil && (tag == "UUID="+uuid.UUID(sb.UUID).String() || tag == "LABEL="+ondisk.CString(sb.LockTable[:])) {
-			found = append(found, sharedlv.Name{Group: g.Name, Volume: v.Name})
-		}
-	}
-	return found
+	return sharedlv.Name{}, fmt.Errorf("%s does not exist, and is in no shared volume group that was started with vgchange --lockstart", source)
 }
