@@ -100,6 +100,9 @@ func failureProblem(f *lockspace.Failure, claims []lockspace.Claim, st *storage.
 		Action: "check the filesystem on one host that has the disk, which puts it back into service; if you have fixed the cause " +
 			"in another way, run " + advice.Run("fs resume %s", f.Table),
 		Command: advice.Shell("fsck-gfs -y %s", device)}
+	if f.Disk.Part != "" {
+		p.Action += "; a logical volume must first be active on that host (lvchange -asy)"
+	}
 	_, p.Name, _ = strings.Cut(f.Table, ":")
 	var mounted []string
 	for _, c := range claims {

@@ -7,6 +7,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/lockspace"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
 )
 
@@ -75,4 +76,12 @@ func TestAFormerHostLeavesOnceItHasDeactivatedTheVolume(t *testing.T) {
 	if next := nextStep(s.r.ID, nil, s.cluster, "n1", hostReport{}, claims); next.Kind != stepRelease || !next.Logical || next.Mount != s.r.Mount {
 		t.Errorf("the step without a record is %+v", next)
 	}
+}
+
+func TestANewFilesystemDoesNotInheritTheFailureOfItsName(t *testing.T) {
+	s := newLogicalScene(t)
+	s.failures = []lockspace.Failure{{Table: s.r.Format.Table, Disk: lockspace.Disk{UUID: uuid.NewString()}}}
+	s.expect("", stepMount, "")
+	s.failures[0].Disk.UUID = s.r.ID.String()
+	s.expect("", "", "")
 }

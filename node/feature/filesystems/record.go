@@ -121,7 +121,10 @@ func (c *cluster) read(v machines.View) {
 func (c *cluster) outOfService(r *record) bool {
 	b := c.backing(r)
 	return b != nil && slices.ContainsFunc(c.failures, func(f lockspace.Failure) bool {
-		return f.Table == r.Format.Table && (b.volume == nil || slices.Contains(f.Disk.WWIDs, "naa."+b.volume.Identity.NAA))
+		if b.volume == nil { // only an adopted filesystem may have a UUID other than r.ID
+			return f.Table == r.Format.Table && (r.Existing || f.Disk.UUID == r.ID.String())
+		}
+		return f.Table == r.Format.Table && slices.Contains(f.Disk.WWIDs, "naa."+b.volume.Identity.NAA)
 	})
 }
 
