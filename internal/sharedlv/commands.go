@@ -5,14 +5,20 @@ import (
 	"fmt"
 	"os"
 	"strings"
+	"syscall"
+	"time"
 
 	"github.com/blockhouse-san/blockhouse/clvm/meta"
 	"github.com/blockhouse-san/blockhouse/internal/run"
 )
 
+// terminateTime is how long an interrupted command may take to exit. lvm2 blocks SIGTERM while it has suspended
+// a device, which SIGKILL would leave suspended.
+const terminateTime = 10 * time.Minute
+
 // lvm2 runs a command of lvm2. Its error has the command's own complaint.
 func lvm2(ctx context.Context, args ...string) error {
-	r, err := run.Program{Args: append([]string{"lvm"}, args...), Truncate: true,
+	r, err := run.Program{Args: append([]string{"lvm"}, args...), Truncate: true, Terminate: terminateTime, DeathSignal: syscall.SIGTERM,
 		Env: append(os.Environ(), "LVM_SUPPRESS_FD_WARNINGS=1")}.Run(ctx)
 	if err == nil {
 		return nil
@@ -69,16 +75,14 @@ func (n Name) activate(ctx context.Context, mode string) error {
 // Deactivate deactivates the volume on this host.
 func (n Name) Deactivate(ctx context.Context) error { return lvm2(ctx, "lvchange", "-an", n.String()) }
 
-// Refresh gives the active volume the size that its group's metadata has. The end of ctx does not interrupt
-// it, because a killed command could leave the device suspended.
+// Refresh gives the active volume the size that its group's metadata has.
 func (n Name) Refresh(ctx context.Context) error {
-	return lvm2(context.WithoutCancel(ctx), "lvchange", "--refresh", n.String())
+	return lvm2(ctx, "lvchange", "--refresh", n.String())
 }
 
 // Extend grows the volume to at least size bytes. The other hosts keep the old size until they call Refresh.
-// Like Refresh, it cannot be interrupted.
 func (n Name) Extend(ctx context.Context, size int64) error {
-	return lvm2(context.WithoutCancel(ctx), "lvextend", "--lockopt", "skiplv", "--size", sizeArgument(size), n.String())
+	return lvm2(ctx, "lvextend", "--lockopt", "skiplv", "--size", sizeArgument(size), n.String())
 }
 
 // DeactivateUnused deactivates the volumes of a group on this host. It returns an error if one of them is open.

@@ -2,40 +2,65 @@ package systemd
 
 import (
 	"context"
+	"maps"
 	"slices"
 	"strings"
 
 	"github.com/blockhouse-san/blockhouse/internal/run"
 )
 
+// unit is what StartDependents needs to know about a unit.
+type unit struct {
+	active, hasRun       bool
+	requiredBy, wantedBy []string
+}
+
 // StartDependents starts the units that the boot has given up because the mount unit of dir took too long. It
-// leaves out every unit that has run since the boot, or that the boot does not start.
+// leaves out every unit that has run since the boot, or that nothing was about to start.
 func StartDependents(ctx context.Context, dir string) error {
-	requiredBy, err := run.Output(ctx, "systemctl", "show", "--property=RequiredBy", "--value", "--", dir)
-	if err != nil || strings.TrimSpace(requiredBy) == "" {
+	mount, err := MountUnit(ctx, dir)
+	if err != nil {
 		return err
 	}
-	// systemctl quotes the names that have an escape sequence.
-	names := strings.Fields(strings.NewReplacer(`"`, "", `\\`, `\`).Replace(requiredBy))
-	shown, err := run.Output(ctx, append([]string{"systemctl", "show", "--property=Id,WantedBy,InactiveExitTimestampMonotonic", "--"},
-		names...)...)
-	if units := abandonedUnits(shown); err == nil && len(units) > 0 {
-		_, err = run.Output(ctx, append([]string{"systemctl", "start", "--no-block", "--"}, units...)...)
+	known := map[string]unit{}
+	abandoned := abandonedUnits(mount, func(name string) unit {
+		if _, has := known[name]; !has && err == nil {
+			var shown string
+			shown, err = run.Output(ctx, "systemctl", "show", "--property=ActiveState,InactiveExitTimestampMonotonic,RequiredBy,WantedBy",
+				"--", name)
+			known[name] = parseUnit(shown)
+		}
+		return known[name]
+	})
+	if err == nil && len(abandoned) > 0 {
+		_, err = run.Output(ctx, append([]string{"systemctl", "start", "--no-block", "--"}, abandoned...)...)
 	}
 	return err
 }
 
-// abandonedUnits returns the units in the output of systemctl show that the boot should have started.
-func abandonedUnits(shown string) (units []string) {
-	for block := range strings.SplitSeq(shown, "\n\n") {
-		has := map[string]string{}
-		for line := range strings.Lines(block) {
-			key, value, _ := strings.Cut(strings.TrimSpace(line), "=")
-			has[key] = value
-		}
-		if has["InactiveExitTimestampMonotonic"] == "0" && slices.Contains(strings.Fields(has["WantedBy"]), "multi-user.target") {
-			units = append(units, has["Id"])
+// parseUnit parses the output of systemctl show, which quotes the names that have an escape sequence.
+func parseUnit(shown string) unit {
+	has := map[string]string{}
+	for line := range strings.Lines(strings.NewReplacer(`"`, "", `\\`, `\`).Replace(shown)) {
+		key, value, _ := strings.Cut(strings.TrimSpace(line), "=")
+		has[key] = value
+	}
+	return unit{active: has["ActiveState"] == "active", hasRun: has["InactiveExitTimestampMonotonic"] != "0",
+		requiredBy: strings.Fields(has["RequiredBy"]), wantedBy: strings.Fields(has["WantedBy"])}
+}
+
+// abandonedUnits returns the units that require a mount directly or through each other, have never run, and are
+// wanted by an active unit. Starting them also starts what they require and want.
+func abandonedUnits(mount string, show func(name string) unit) []string {
+	abandoned, seen := map[string]bool{}, map[string]bool{}
+	for queue := slices.Clone(show(mount).requiredBy); len(queue) > 0; queue = queue[1:] {
+		name := queue[0]
+		if u := show(name); !seen[name] && !u.hasRun {
+			seen[name], queue = true, append(queue, u.requiredBy...)
+			if slices.ContainsFunc(u.wantedBy, func(by string) bool { return show(by).active }) {
+				abandoned[name] = true
+			}
 		}
 	}
-	return units
+	return slices.Sorted(maps.Keys(abandoned))
 }

@@ -138,7 +138,8 @@ func (s *logicalStep) activate(ctx context.Context, expected func(*ondisk.Superb
 	if err := s.lv.StartGroup(ctx); err != nil {
 		return err
 	}
-	if err = s.lv.ActivateShared(ctx); err != nil && s.Kind == stepAdopt { // the command then cancels the adoption
+	err = s.lv.ActivateShared(ctx)
+	if err != nil && s.Kind == stepAdopt && strings.Contains(err.Error(), "locked by other host") { // the command cancels the adoption
 		return api.Errorf(api.CodeRefused, "clusteradm lvm locks", "%v", err).WithReason(api.ReasonMismatch)
 	}
 	return err

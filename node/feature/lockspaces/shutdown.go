@@ -44,7 +44,7 @@ func (lo *lockspaces) endStuckShutdown(ctx context.Context) {
 		var giveUp []string
 		if lo.LeaseLeft() <= 0 && hasSharedMounts() && systemd.Stopping(ctx) {
 			jobs, _ := run.Output(ctx, "systemctl", "list-jobs", "--no-legend", "--full") // no jobs are no reason to act
-			target, giveUp = stuckShutdown(jobs, blockedCgroups("/proc"))
+			target, giveUp = stuckShutdown(jobs, blockedCgroups("/proc")+gfs2MountUnits(ctx))
 		}
 		patience := leasePatience
 		if self, known := lo.Record(lo.Self().Node); begun || known && !self.Active() {
@@ -115,6 +115,18 @@ func blockedCgroups(proc string) string {
 		}
 	}
 	return all.String()
+}
+
+// gfs2MountUnits returns the mount units of GFS2 in the form of blockedCgroups. An unmount that waits for the
+// writeback of its cached data has no function of GFS2 on its stack.
+func gfs2MountUnits(ctx context.Context) (units string) {
+	shown, _ := run.Output(ctx, "systemctl", "show", "--property=Id,Type", "*.mount") // the units' timeouts then apply
+	for properties := range strings.SplitSeq(shown, "\n\n") {
+		if fields := strings.Fields(properties); slices.Contains(fields, "Type=gfs2") {
+			units += "/" + strings.ReplaceAll(strings.Join(fields, "/"), "Id=", "") + "/"
+		}
+	}
+	return units
 }
 
 // stopMachine syncs every filesystem but GFS2, and calls reboot(2) with a command.

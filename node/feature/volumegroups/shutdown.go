@@ -3,10 +3,12 @@ package volumegroups
 import (
 	"context"
 	"errors"
+	"net"
 	"slices"
 	"sync"
 	"time"
 
+	"github.com/coreos/go-systemd/v22/daemon"
 	"go.uber.org/zap"
 
 	"github.com/blockhouse-san/blockhouse/config"
@@ -25,7 +27,8 @@ func Deactivate(ctx context.Context, cfg config.Config, _ *zap.Logger) error {
 	}
 	// The disks are logged out next, and a filesystem that cannot be unmounted would then panic. If this host has
 	// no lease, the control process stops the machine in the meantime.
-	for hasStoppedLockspace() {
+	for hasStoppedLockspace() && controlRuns(cfg) {
+		_, _ = daemon.SdNotify(false, "EXTEND_TIMEOUT_USEC=90000000") // otherwise the unit's timeout ends the wait
 		if err := (env.Real{}).Sleep(ctx, time.Second); err != nil {
 			return err
 		}
@@ -46,4 +49,10 @@ func Deactivate(ctx context.Context, cfg config.Config, _ *zap.Logger) error {
 func hasStoppedLockspace() bool {
 	mounts, _ := kernelstate.ListGFS2("/") // the control process logs this error
 	return slices.ContainsFunc(mounts, func(m kernelstate.GFS2) bool { return m.LockspaceStopped() }) && !dlmc.ControldRuns()
+}
+
+// controlRuns reports whether the control process accepts connections.
+func controlRuns(cfg config.Config) bool {
+	c, err := net.Dial("unix", cfg.Socket())
+	return err == nil && c.Close() == nil
 }
