@@ -27,11 +27,10 @@ func TestLVMManagedFilesystem(t *testing.T) {
 	two.MustRun("fallocate -l 70M /srv/data/large")
 	v.step("it has grown on both hosts")
 
-	// The killed pvmove has begun the move, and nothing completes it.
-	one.MustRun(eventually + `clusteradm fs host remove data host2; lvchange -aey vg0/data
+	// The process in the background would complete the move only after 1000 s.
+	one.MustRun(`clusteradm fs host remove data host2; lvchange -aey vg0/data
 echo 'global { use_lvmpolld=0 }' >>/etc/lvm/lvmlocal.conf
-pvmove -i +1000 -n data /dev/sda >/tmp/pvmove 2>&1 & mover=$!
-moving() { lvs -a vg0 >/tmp/lvs; grep pvmove /tmp/lvs; }; eventually moving; kill -9 $mover; lvchange -asy vg0/data --poll n`)
+pvmove -b -i +1000 -n data /dev/sda /dev/sdb; lvchange -asy vg0/data --poll n`)
 	v.refused(two, "until its pvmove has ended", "clusteradm fs host add data host2")
 	one.MustRun("pvmove -i 1; clusteradm fs host add data host2")
 	v.step("the second host has returned after the end of an interrupted move")
