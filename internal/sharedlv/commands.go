@@ -50,11 +50,11 @@ func (n Name) RemoveTag(ctx context.Context, tag string) error {
 // ActivateShared activates the volume so that other hosts can activate it too.
 func (n Name) ActivateShared(ctx context.Context) error {
 	err := n.activate(ctx, "-asy")
-	if err == nil || ctx.Err() != nil {
+	if !IsLockedElsewhere(err) {
 		return err
 	}
 	if facts, _ := n.Read(); facts.Moving {
-		return fmt.Errorf("only one host can use %s until its pvmove has ended; to resume the move, run pvmove on that host: %w", n, err)
+		return fmt.Errorf("only one host can use %s until its pvmove has ended: %w", n, err)
 	}
 	return err
 }
@@ -88,4 +88,14 @@ func (n Name) Extend(ctx context.Context, size int64) error {
 // DeactivateUnused deactivates the volumes of a group on this host. It returns an error if one of them is open.
 func DeactivateUnused(ctx context.Context, group string) error {
 	return lvm2(ctx, "lvchange", "-an", group)
+}
+
+// ResumeMoves makes lvm2 complete the pvmoves of a group whose volumes are active on this host.
+func ResumeMoves(ctx context.Context, group string) error {
+	return lvm2(ctx, "vgchange", "--poll", "y", group)
+}
+
+// IsLockedElsewhere reports whether an activation has failed because of another host's lock.
+func IsLockedElsewhere(err error) bool {
+	return err != nil && strings.Contains(err.Error(), "locked by other host")
 }

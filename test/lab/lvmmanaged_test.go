@@ -27,12 +27,11 @@ func TestLVMManagedFilesystem(t *testing.T) {
 	two.MustRun("fallocate -l 70M /srv/data/large")
 	v.step("it has grown on both hosts")
 
-	// The process in the background would complete the move only after 1000 s.
+	// This poller sleeps for longer than the test runs, so clusterd must have the move resumed.
 	one.MustRun(`clusteradm fs host remove data host2; lvchange -aey vg0/data
 echo 'global { use_lvmpolld=0 }' >>/etc/lvm/lvmlocal.conf
 pvmove -b -i +1000 -n data /dev/sda /dev/sdb; lvchange -asy vg0/data --poll n`)
-	v.refused(two, "until its pvmove has ended", "clusteradm fs host add data host2")
-	one.MustRun("pvmove -i 1; clusteradm fs host add data host2")
+	one.MustRun(eventually + "eventually clusteradm fs host add data host2; lvs -a vg0 >/tmp/lvs; if grep pvmove /tmp/lvs; then exit 1; fi")
 	v.step("the second host has returned after the end of an interrupted move")
 
 	two.MustRun("grep kept /srv/data/file; clusteradm fs remove data --yes; test ! -e /dev/vg0/data")

@@ -139,7 +139,7 @@ func (s *logicalStep) activate(ctx context.Context, expected func(*ondisk.Superb
 		return err
 	}
 	err = s.lv.ActivateShared(ctx)
-	if err != nil && s.Kind == stepAdopt && strings.Contains(err.Error(), "locked by other host") { // the command cancels the adoption
+	if s.Kind == stepAdopt && sharedlv.IsLockedElsewhere(err) { // the command cancels the adoption
 		return api.Errorf(api.CodeRefused, "clusteradm lvm locks", "%v", err).WithReason(api.ReasonMismatch)
 	}
 	return err

@@ -20,7 +20,8 @@ type volumeGroups struct{ feature.Deps }
 // New returns the feature of the control process.
 func New(deps feature.Deps) feature.Feature {
 	g := &volumeGroups{deps}
-	return feature.Feature{Routes: g.routes, Problems: func(status.View) []api.Problem { return unlockedGroups(g.Storage()) }}
+	return feature.Feature{Routes: g.routes, Loops: feature.Loops(g.resumeMoves),
+		Problems: func(status.View) []api.Problem { return unlockedGroups(g.Storage()) }}
 }
 
 // unlockedGroups returns advice for each local volume group that backs a volume. lvm2 takes no lock there
