@@ -67,7 +67,7 @@ func newSite(t *testing.T, lay layout) *site {
 	t.Helper()
 	testproc.Need(t, "systemctl", "networkctl", "dpkg", "apt-get", "script", "iscsid", "multipathd", "udevadm", "mkfs.ext4")
 	s := &site{t: t, began: time.Now(), lab: New(t)}
-	s.buildPackage()
+	s.buildPackage(s.lab.Share, "")
 	s.storage = s.lab.Bridge("192.0.2.254/24")
 	if !lay.nat {
 		s.management = s.lab.Bridge("198.51.100.254/24")
@@ -131,15 +131,15 @@ func (s *site) formCluster(install, initFlags string) {
 	}
 }
 
-// buildPackage puts the Debian package into the shared directory. It does what make deb does, but
-// leaves bin/ alone, because other tests use that directory.
-func (s *site) buildPackage() {
+// buildPackage puts the Debian package into dir, with suffix appended to its version. It does what make deb
+// does, but leaves bin/ alone, because other tests use that directory.
+func (s *site) buildPackage(dir, suffix string) {
 	s.t.Helper()
-	cmd := exec.Command("bash", "-ec", `export VERSION=$(packaging/version)
+	cmd := exec.Command("bash", "-ec", `export VERSION=$(packaging/version)$SUFFIX
 go build -ldflags "-s -w -X github.com/blockhouse-san/blockhouse/internal/version.Version=$VERSION" -o "$BIN/" ./cmd/...
 HOST_BIN=$BIN packaging/build-package deb`)
 	cmd.Dir = "../.."
-	cmd.Env = append(os.Environ(), "CGO_ENABLED=0", "ARCH=", "BIN="+s.t.TempDir(), "DIST="+s.lab.Share)
+	cmd.Env = append(os.Environ(), "CGO_ENABLED=0", "ARCH=", "BIN="+s.t.TempDir(), "DIST="+dir, "SUFFIX="+suffix)
 	if out, err := cmd.CombinedOutput(); err != nil {
 		s.t.Fatalf("build the package: %v\n%s", err, out)
 	}
