@@ -17,7 +17,7 @@ const (
 	dataPath = leaves + "block target initiator multipath export isns "
 	cluster  = dataPath + "membership fence "
 	library  = cluster + "dlm gfs clvm service api hostdisk "
-	nodeBase = library + "node/erasure node/ipc node/kernelstate "
+	nodeBase = library + "node/erasure node/ipc node/kernelstate node/sharedlv "
 	nodeCore = nodeBase + "node/core "
 )
 
@@ -55,10 +55,13 @@ var mayImport = map[string]string{
 	"api/token": "config internal api membership/pki",
 	"hostdisk":  library,
 	"webui":     "api internal",
+	// hostdisk and the node share this code, which is not part of the public API.
+	"internal/gfs2extend": leaves + "api gfs",
 
 	"node/erasure":     library,
 	"node/ipc":         library,
 	"node/kernelstate": library,
+	"node/sharedlv":    library,
 	"node/core":        nodeBase,
 	"node/feature":     nodeCore,
 	"node/control":     nodeCore + "node/feature",

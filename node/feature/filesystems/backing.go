@@ -5,8 +5,8 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/hostdisk"
 	"github.com/blockhouse-san/blockhouse/internal/mountdir"
-	"github.com/blockhouse-san/blockhouse/internal/sharedlv"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
+	"github.com/blockhouse-san/blockhouse/node/sharedlv"
 )
 
 // backing is the device that contains a filesystem: a volume of the cluster, or a logical volume.

@@ -18,10 +18,10 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/fstab"
 	"github.com/blockhouse-san/blockhouse/internal/mountdir"
 	"github.com/blockhouse-san/blockhouse/internal/run"
-	"github.com/blockhouse-san/blockhouse/internal/sharedlv"
 	"github.com/blockhouse-san/blockhouse/internal/systemd"
 	"github.com/blockhouse-san/blockhouse/internal/textfile"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
+	"github.com/blockhouse-san/blockhouse/node/sharedlv"
 )
 
 // mountHelper is where mount(8), and therefore a mount unit, looks for the mount helper.

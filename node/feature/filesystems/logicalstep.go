@@ -19,8 +19,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/gfs2extend"
 	"github.com/blockhouse-san/blockhouse/internal/mountdir"
 	"github.com/blockhouse-san/blockhouse/internal/run"
-	"github.com/blockhouse-san/blockhouse/internal/sharedlv"
 	"github.com/blockhouse-san/blockhouse/internal/systemd"
+	"github.com/blockhouse-san/blockhouse/node/sharedlv"
 )
 
 // units writes and removes the mount units of logical volumes.

@@ -14,8 +14,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/hostdisk"
 	"github.com/blockhouse-san/blockhouse/internal/run"
-	"github.com/blockhouse-san/blockhouse/internal/sharedlv"
 	"github.com/blockhouse-san/blockhouse/internal/systemd"
+	"github.com/blockhouse-san/blockhouse/node/sharedlv"
 )
 
 // StepWorker is the subcommand of "clusterd worker" that calls RunStep.

@@ -21,9 +21,9 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/mountdir"
 	"github.com/blockhouse-san/blockhouse/internal/retry"
 	"github.com/blockhouse-san/blockhouse/internal/run"
-	"github.com/blockhouse-san/blockhouse/internal/sharedlv"
 	"github.com/blockhouse-san/blockhouse/internal/systemd"
 	"github.com/blockhouse-san/blockhouse/node/kernelstate"
+	"github.com/blockhouse-san/blockhouse/node/sharedlv"
 )
 
 // The subcommands of "clusterd worker" that clusterd-lvm.service runs.

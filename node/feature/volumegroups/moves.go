@@ -9,8 +9,8 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/blockhouse-san/blockhouse/internal/retry"
-	"github.com/blockhouse-san/blockhouse/internal/sharedlv"
 	"github.com/blockhouse-san/blockhouse/node/kernelstate"
+	"github.com/blockhouse-san/blockhouse/node/sharedlv"
 )
 
 // The pause before a pvmove is polled again doubles within these limits. Without lvmpolld, each attempt leaves a
@@ -39,7 +39,8 @@ func (g *volumeGroups) resumeMoves(ctx context.Context) {
 				resumed = true
 			}
 		}
-		if attempts++; !resumed {
+		attempts++
+		if !resumed {
 			attempts = 0
 		}
 	}

@@ -9,9 +9,9 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/internal/clusterformat"
-	"github.com/blockhouse-san/blockhouse/internal/sharedlv"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
 	"github.com/blockhouse-san/blockhouse/node/ipc"
+	"github.com/blockhouse-san/blockhouse/node/sharedlv"
 )
 
 // pathRefresh is the route through which a node makes another one refresh a logical volume.

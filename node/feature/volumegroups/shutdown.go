@@ -14,9 +14,9 @@ import (
 	"github.com/blockhouse-san/blockhouse/config"
 	"github.com/blockhouse-san/blockhouse/dlm/dlmc"
 	"github.com/blockhouse-san/blockhouse/internal/env"
-	"github.com/blockhouse-san/blockhouse/internal/sharedlv"
 	"github.com/blockhouse-san/blockhouse/internal/systemd"
 	"github.com/blockhouse-san/blockhouse/node/kernelstate"
+	"github.com/blockhouse-san/blockhouse/node/sharedlv"
 )
 
 // Deactivate implements DeactivateWorker. During a shutdown, it deactivates the unused volumes of the shared

@@ -8,8 +8,8 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/blockhouse-san/blockhouse/clvm/groups"
-	"github.com/blockhouse-san/blockhouse/internal/sharedlv"
 	machine "github.com/blockhouse-san/blockhouse/node/kernelstate"
+	"github.com/blockhouse-san/blockhouse/node/sharedlv"
 )
 
 // uses reports to the cluster that a command is about to write to a volume group
