@@ -27,10 +27,11 @@ func TestLVMManagedFilesystem(t *testing.T) {
 	two.MustRun("fallocate -l 70M /srv/data/large")
 	v.step("it has grown on both hosts")
 
-	// This poller sleeps for longer than the test runs, so clusterd must have the move resumed.
-	one.MustRun(`clusteradm fs host remove data host2; lvchange -aey vg0/data
-echo 'global { use_lvmpolld=0 }' >>/etc/lvm/lvmlocal.conf
-pvmove -b -i +1000 -n data /dev/sda /dev/sdb; lvchange -asy vg0/data --poll n`)
+	// The first poller sleeps for longer than the test runs, and a new lvmpolld does not know the move.
+	one.MustRun(eventually + `clusteradm fs host remove data host2; lvchange -aey vg0/data
+poller() { rm -f /run/lvm/lvmpolld.socket; setsid lvmpolld -f >/dev/null 2>&1 & eventually test -S /run/lvm/lvmpolld.socket; }
+poller; pvmove -b -i +1000 -n data /dev/sda /dev/sdb; kill -9 $(cat /run/lvmpolld.pid); rm /run/lvmpolld.pid
+poller; lvchange -asy vg0/data --poll n`)
 	one.MustRun(eventually + "eventually clusteradm fs host add data host2; lvs -a vg0 >/tmp/lvs; if grep pvmove /tmp/lvs; then exit 1; fi")
 	v.step("the second host has returned after the end of an interrupted move")
 

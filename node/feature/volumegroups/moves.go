@@ -8,17 +8,12 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/blockhouse-san/blockhouse/internal/retry"
 	"github.com/blockhouse-san/blockhouse/node/kernelstate"
 	"github.com/blockhouse-san/blockhouse/node/sharedlv"
 )
 
-// The pause before a pvmove is polled again doubles within these limits. Without lvmpolld, each attempt leaves a
-// process until the move has ended.
-const (
-	minMovePause = 30 * time.Second
-	maxMovePause = 30 * time.Minute
-)
+// moveInterval is how often a pvmove is resumed. lvmpolld ignores that while it is polling the move.
+const moveInterval = 30 * time.Second
 
 // moveDevice matches the device-mapper name of the mirror with which pvmove copies extents.
 var moveDevice = regexp.MustCompile(`[^-](--)*-pvmove[0-9]+$`)
@@ -26,22 +21,15 @@ var moveDevice = regexp.MustCompile(`[^-](--)*-pvmove[0-9]+$`)
 // resumeMoves keeps lvm2 polling the pvmoves of shared groups on this host. Its poller gives up after one failed
 // lock request, and the other hosts cannot activate the volume until the move has ended.
 func (g *volumeGroups) resumeMoves(ctx context.Context) {
-	for attempts := 0; g.Clock.Sleep(ctx, retry.Delay(minMovePause, maxMovePause, attempts)) == nil; {
+	for g.Clock.Sleep(ctx, moveInterval) == nil {
 		started, _ := startedGroups(g.Config.DataDir) // the locks worker logs this error
-		resumed := false
 		for _, group := range started {
 			if active, _ := kernelstate.ActiveIn(group); !slices.ContainsFunc(active, moveDevice.MatchString) {
 				continue
 			}
 			if err := sharedlv.ResumeMoves(ctx, group.Name); err != nil {
 				g.Log.Warn("cannot resume a pvmove", zap.String("group", group.Name), zap.Error(err))
-			} else {
-				resumed = true
 			}
-		}
-		attempts++
-		if !resumed {
-			attempts = 0
 		}
 	}
 }
