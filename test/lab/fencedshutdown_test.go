@@ -14,7 +14,7 @@ func TestFilesystemFencedHostReboots(t *testing.T) {
 	n1, n3 := s.nodes[0], s.nodes[2]
 	n1.MustRun("clusteradm fs create shared --size 128M --mount /srv/shared --replicas 3")
 	n3.MustRun(`cd /etc/systemd/system
-printf '[Service]\nExecStart=/bin/sleep infinity\nExecStop=/bin/sh -c "sleep 10; echo yes >/root/stopped"\n' >db.service
+printf '[Service]\nExecStart=/bin/sleep infinity\nExecStop=/bin/sh -c "sleep 10; echo yes >/var/lib/stopped"\n' >db.service
 printf '[Unit]\nAfter=db.service\nRequiresMountsFor=/srv/shared\n[Service]\n%s\n' \
 	'ExecStart=/bin/sh -c "while :; do mktemp -p /srv/shared; sleep 1; done"' >web.service
 systemctl daemon-reload; systemctl start db web`)
@@ -28,5 +28,5 @@ systemctl daemon-reload; systemctl start db web`)
 	n1.MustRun(eventually + "advised() { clusteradm status >/tmp/status; grep 'systemctl reboot' /tmp/status; }; eventually advised")
 	s.reboot(n3)
 	s.awaitHealth()
-	n3.MustRun(eventually + "grep yes /root/stopped; eventually mountpoint /srv/shared")
+	n3.MustRun(eventually + "grep yes /var/lib/stopped; eventually mountpoint /srv/shared")
 }
