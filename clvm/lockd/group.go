@@ -384,6 +384,9 @@ func (g *group) stop() {
 	for h := range g.held {
 		locks = append(locks, h.lock)
 	}
+	if g.at != nil { // closing the client releases it only later, when the next command may already have seen it
+		locks = append(locks, g.at.base)
+	}
 	g.volumes, g.held = map[string]*dlm.Lock{}, map[*heldLock]struct{}{}
 	g.mu.Unlock()
 
