@@ -17,13 +17,13 @@ import (
 // looks like another instance.
 const counter = `#!/bin/sh
 case $1 in
-start) setsid sh -c 'flock -n -E 99 DIR/lock flock DIR/running sh -c "while :; do echo >>DIR/count; sleep 0.02; done"; test $? != 99 || echo two >>DIR/two' & ;;
+start) setsid sh -c 'flock -n -E 99 DIR/lock flock DIR/running sh -c "while :; do echo; sleep 0.02; done >>DIR/count"; test $? != 99 || echo two >>DIR/two' & ;;
 status) ! flock -n DIR/running true ;;
 esac
 `
 
-// installCounter writes the script counter to a new directory, and returns its path. A test calls it before it
-// creates the cluster, because the directory cannot be removed while the service still writes to it.
+// installCounter writes the script counter to a new directory, and returns its path. The script opens its files
+// only once, because a file that it created again would make the removal of the directory fail.
 func installCounter(t *testing.T) string {
 	t.Helper()
 	dir := t.TempDir()

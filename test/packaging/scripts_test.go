@@ -67,7 +67,8 @@ func TestScripts(t *testing.T) {
 			r := newRoot(t, recorder)
 			r.run(m.install, older)
 			r.write("required-by", "RequiredBy=srv-data.mount\n")
-			r.run(m.install, newer).expectChanges(t, "systemctl --job-mode=ignore-requirements try-restart clusterd.service\n")
+			start := map[string]string{"deb": "deb-systemd-invoke", "rpm": "systemctl"}[m.format] + " start clusterd-lvm.service\n"
+			r.run(m.install, newer).expectChanges(t, "systemctl --job-mode=ignore-requirements try-restart clusterd.service\n"+start)
 		})
 		released := buildPackageOf(t, source, m.format, newest.Version, recorder) // an upgrade also runs the old package's scripts
 		t.Run(m.format+"/from the newest release", func(t *testing.T) {
