@@ -227,7 +227,9 @@ func (s *lvSite) grow(f *lvFilesystem, node int, script string) {
 		g.MustRun(eventually + space + fmt.Sprintf("grown() { test $(space size) -ge $((%s + %d)); }; eventually grown", size, growthMiB/2))
 	}
 	other := hosts[(node+1)%len(hosts)]
+	s.signalWriters(f, syscall.SIGSTOP) // fallocate reserves all free blocks of a resource group, so a write could find none
 	other.MustRun(fmt.Sprintf("cd %s; fallocate -l $((%s + %d))M large; sync large; rm large", f.dir(), free, growthMiB/4))
+	s.signalWriters(f, syscall.SIGCONT)
 }
 
 // addSpareJournal adds a journal to a classic filesystem.

@@ -197,6 +197,16 @@ func (s *lvSite) stopWriter(f *lvFilesystem, node int) {
 	delete(f.writers, node)
 }
 
+// signalWriters sends a signal to all writers of a filesystem.
+func (s *lvSite) signalWriters(f *lvFilesystem, signal syscall.Signal) {
+	s.t.Helper()
+	for _, w := range f.writers {
+		if err := w.Signal(signal); err != nil {
+			s.t.Fatal(err)
+		}
+	}
+}
+
 // forgetWriters removes the writers of a node that stops.
 func (s *lvSite) forgetWriters(node int) {
 	for _, f := range s.filesystems {
