@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/internal/run"
+	"github.com/blockhouse-san/blockhouse/internal/systemd"
 )
 
 // startMayFollow reports whether a stop may be the first half of a restart. If systemd runs this
@@ -22,11 +23,7 @@ func startMayFollow(ctx context.Context) bool {
 		jobs, err := systemctl(ctx, "list-jobs", "--no-legend", "--no-pager", "--full")
 		return err == nil && hasRestartJob(jobs, unitOf(string(cgroups)))
 	}
-	if _, err := os.Stat("/run/systemd/system"); err != nil {
-		return true
-	}
-	state, _ := systemctl(ctx, "is-system-running") // it fails in most states
-	return strings.TrimSpace(state) != "stopping" && ctx.Err() == nil
+	return !systemd.Stopping(ctx) && ctx.Err() == nil
 }
 
 // runBySystemd reports whether this process is the main process of a unit. INVOCATION_ID alone does

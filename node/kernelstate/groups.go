@@ -7,12 +7,15 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"github.com/blockhouse-san/blockhouse/clvm/groups"
 	"github.com/blockhouse-san/blockhouse/clvm/lockd"
 	"github.com/blockhouse-san/blockhouse/clvm/locks"
+	"github.com/blockhouse-san/blockhouse/clvm/lvmconf"
 	"github.com/blockhouse-san/blockhouse/internal/advice"
+	"github.com/blockhouse-san/blockhouse/internal/textfile"
 )
 
 // GroupsFile is the file in data_dir that records which shared volume groups are started on this
@@ -73,6 +76,12 @@ func lockDirs(root string) []string {
 // node.
 func ActiveIn(g lockd.Started) ([]string, error) { return activeIn("/", g) }
 
+// StartedGroups returns the shared volume groups whose lockspaces clusterd starts on this host.
+func StartedGroups(dataDir string) ([]lockd.Started, error) {
+	all, err := lockd.ReadStarted(filepath.Join(dataDir, GroupsFile))
+	return slices.DeleteFunc(all, func(g lockd.Started) bool { return g.Name == "" }), err
+}
+
 func activeIn(root string, g lockd.Started) (out []string, err error) {
 	maps, err := filepath.Glob(filepath.Join(root, "sys/block/dm-*"))
 	if err != nil {
@@ -103,4 +112,10 @@ func activeIn(root string, g lockd.Started) (out []string, err error) {
 		}
 	}
 	return out, nil
+}
+
+// LVMLocksEnabled reports whether lvm.conf enables clusterd's locks. It returns false if the file cannot be read.
+func LVMLocksEnabled() bool {
+	b, err := textfile.ReadFile(filepath.Join(lockd.Dir(os.Getenv), lockd.ConfName), lvmconf.MaxFile)
+	return err == nil && lockd.On(string(b))
 }

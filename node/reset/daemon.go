@@ -13,6 +13,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/internal/filelock"
 	"github.com/blockhouse-san/blockhouse/internal/run"
+	"github.com/blockhouse-san/blockhouse/internal/systemd"
 	"github.com/blockhouse-san/blockhouse/node/ipc"
 )
 
@@ -77,7 +78,7 @@ func lockProcesses(ctx context.Context, runDir string) (locks []*os.File, err er
 
 // unitRuns reports whether systemd runs clusterd with the given configuration file, or is trying to.
 func unitRuns(ctx context.Context, configFile string) bool {
-	if _, err := os.Stat("/run/systemd/system"); err != nil {
+	if !systemd.Booted() {
 		return false
 	}
 	path, _ := filepath.Abs(configFile) // "" matches no argument

@@ -5,12 +5,9 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
-	"path/filepath"
 	"slices"
 
 	"github.com/blockhouse-san/blockhouse/clvm/groups"
-	"github.com/blockhouse-san/blockhouse/clvm/lockd"
-	"github.com/blockhouse-san/blockhouse/clvm/lvmconf"
 	"github.com/blockhouse-san/blockhouse/gfs/ondisk"
 	"github.com/blockhouse-san/blockhouse/hostdisk"
 	"github.com/blockhouse-san/blockhouse/internal/advice"
@@ -19,8 +16,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/mountdir"
 	"github.com/blockhouse-san/blockhouse/internal/run"
 	"github.com/blockhouse-san/blockhouse/internal/systemd"
-	"github.com/blockhouse-san/blockhouse/internal/textfile"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
+	"github.com/blockhouse-san/blockhouse/node/kernelstate"
 	"github.com/blockhouse-san/blockhouse/node/sharedlv"
 )
 
@@ -56,8 +53,7 @@ func hostFaults(ctx context.Context) (faults []hostdisk.Fault) {
 	}
 	if _, err := exec.LookPath("lvm"); err != nil {
 		add("missing packages: lvm2", distro.Local().Install("lvm2"))
-	} else if conf, err := textfile.ReadFile(filepath.Join(lockd.Dir(os.Getenv), lockd.ConfName), lvmconf.MaxFile); err != nil ||
-		!lockd.On(string(conf)) {
+	} else if !kernelstate.LVMLocksEnabled() {
 		add("lvm2 does not use the cluster's locks", "clusteradm lvm enable")
 	}
 	if _, err := os.Stat(mountHelper); err != nil && systemd.Booted() {

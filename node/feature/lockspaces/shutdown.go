@@ -44,7 +44,7 @@ func (lo *lockspaces) endStuckShutdown(ctx context.Context) {
 		var giveUp []string
 		if lo.LeaseLeft() <= 0 && hasSharedMounts() && systemd.Stopping(ctx) {
 			jobs, _ := run.Output(ctx, "systemctl", "list-jobs", "--no-legend", "--full") // no jobs are no reason to act
-			target, giveUp = stuckShutdown(jobs, blockedCgroups("/proc")+gfs2MountUnits(ctx))
+			target, giveUp = stuckShutdown(jobs, append(blockedUnits("/proc"), gfs2MountUnits(ctx)...))
 		}
 		patience := leasePatience
 		if self, known := lo.Record(lo.Self().Node); begun || known && !self.Active() {
@@ -78,8 +78,8 @@ var lastUnits = []string{"clusterd-lvm.service", "blockhouse-disks-logout.servic
 
 // stuckShutdown returns the target of a shutdown whose running jobs all wait for GFS2 or for the cluster, or "".
 // giveUp has the IDs of those jobs that applications may be waiting for. jobs is the output of systemctl
-// list-jobs, and blocked is the result of blockedCgroups.
-func stuckShutdown(jobs, blocked string) (target string, giveUp []string) {
+// list-jobs, and blocked is the list of the units that wait for GFS2.
+func stuckShutdown(jobs string, blocked []string) (target string, giveUp []string) {
 	for line := range strings.Lines(jobs) {
 		fields := strings.Fields(line) // 42 srv.mount stop running
 		if len(fields) != 4 {
@@ -89,7 +89,7 @@ func stuckShutdown(jobs, blocked string) (target string, giveUp []string) {
 		if _, is := shutdownTargets[unit]; is {
 			target = unit
 		}
-		switch waits := strings.Contains(blocked, "/"+unit+"/"); {
+		switch waits := slices.Contains(blocked, unit); {
 		case fields[3] != "running", slices.Contains(lastUnits, unit), waits && strings.HasSuffix(unit, ".mount"):
 		case waits, unit == "clusterd-services.service": // the end of the lease has killed the HA services
 			giveUp = append(giveUp, fields[0])
@@ -100,10 +100,8 @@ func stuckShutdown(jobs, blocked string) (target string, giveUp []string) {
 	return target, giveUp
 }
 
-// blockedCgroups returns the cgroups of the threads that wait in GFS2 or in the kernel's lock manager. Each of
-// them ends with a slash.
-func blockedCgroups(proc string) string {
-	var all strings.Builder
+// blockedUnits returns the names in the cgroup paths of the threads that wait in GFS2 or in the kernel's lock manager.
+func blockedUnits(proc string) (units []string) {
 	read := func(thread, name string) string {
 		b, _ := os.ReadFile(filepath.Join(thread, name)) // the thread may have exited
 		return string(b)
@@ -111,19 +109,22 @@ func blockedCgroups(proc string) string {
 	threads, _ := filepath.Glob(filepath.Join(proc, "[0-9]*/task/*")) // the pattern is valid
 	for _, thread := range threads {
 		if stack := read(thread, "wchan") + read(thread, "stack"); strings.Contains(stack, "gfs2") || strings.Contains(stack, "dlm_") {
-			all.WriteString(strings.ReplaceAll(read(thread, "cgroup"), "\n", "/"))
+			units = append(units, strings.FieldsFunc(read(thread, "cgroup"), func(r rune) bool { return r == '/' || r == '\n' })...)
 		}
 	}
-	return all.String()
+	return units
 }
 
-// gfs2MountUnits returns the mount units of GFS2 in the form of blockedCgroups. An unmount that waits for the
+// gfs2MountUnits returns the mount units of GFS2. An unmount that waits for the
 // writeback of its cached data has no function of GFS2 on its stack.
-func gfs2MountUnits(ctx context.Context) (units string) {
+func gfs2MountUnits(ctx context.Context) (units []string) {
 	shown, _ := run.Output(ctx, "systemctl", "show", "--property=Id,Type", "*.mount") // the units' timeouts then apply
 	for properties := range strings.SplitSeq(shown, "\n\n") {
-		if fields := strings.Fields(properties); slices.Contains(fields, "Type=gfs2") {
-			units += "/" + strings.ReplaceAll(strings.Join(fields, "/"), "Id=", "") + "/"
+		fields := strings.Fields(properties)
+		for _, field := range fields {
+			if unit, isID := strings.CutPrefix(field, "Id="); isID && slices.Contains(fields, "Type=gfs2") {
+				units = append(units, unit)
+			}
 		}
 	}
 	return units

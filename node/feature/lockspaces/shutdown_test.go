@@ -35,7 +35,7 @@ func TestStuckShutdown(t *testing.T) {
 		"3 srv.mount stop running\n":                                                                   "",
 		"":                                                                                             "",
 	} {
-		target, giveUp := stuckShutdown(jobs, blockedCgroups(proc))
+		target, giveUp := stuckShutdown(jobs, blockedUnits(proc))
 		if got := strings.Join(append([]string{target}, giveUp...), " "); got != want {
 			t.Errorf("with the jobs\n%s\nthe target and the jobs to give up are %q, want %q", jobs, got, want)
 		}

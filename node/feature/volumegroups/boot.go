@@ -78,7 +78,7 @@ func mountEntry(ctx context.Context, dataDir, dir string) error {
 	}
 	e := all[i]
 	if !deviceExists(ctx, e.Source) {
-		started, err := startedGroups(dataDir)
+		started, err := kernelstate.StartedGroups(dataDir)
 		if err != nil {
 			return err
 		}
@@ -110,12 +110,6 @@ func deviceExists(ctx context.Context, source string) bool {
 	}
 	_, err := run.Output(ctx, "findfs", source)
 	return err == nil
-}
-
-// startedGroups returns the shared volume groups whose lockspaces clusterd starts on this host.
-func startedGroups(dataDir string) ([]lockd.Started, error) {
-	all, err := lockd.ReadStarted(filepath.Join(dataDir, kernelstate.GroupsFile))
-	return slices.DeleteFunc(all, func(g lockd.Started) bool { return g.Name == "" }), err
 }
 
 // volumeOf returns the logical volume of a started group that the source of an fstab line refers to.

@@ -22,7 +22,7 @@ var moveDevice = regexp.MustCompile(`[^-](--)*-pvmove[0-9]+$`)
 // lock request, and the other hosts cannot activate the volume until the move has ended.
 func (g *volumeGroups) resumeMoves(ctx context.Context) {
 	for g.Clock.Sleep(ctx, moveInterval) == nil {
-		started, _ := startedGroups(g.Config.DataDir) // the locks worker logs this error
+		started, _ := kernelstate.StartedGroups(g.Config.DataDir) // the locks worker logs this error
 		for _, group := range started {
 			if active, _ := kernelstate.ActiveIn(group); !slices.ContainsFunc(active, moveDevice.MatchString) {
 				continue

@@ -33,7 +33,7 @@ func Deactivate(ctx context.Context, cfg config.Config, _ *zap.Logger) error {
 			return err
 		}
 	}
-	started, err := startedGroups(cfg.DataDir)
+	started, err := kernelstate.StartedGroups(cfg.DataDir)
 	failures := make([]error, len(started))
 	var wg sync.WaitGroup
 	for i, g := range started {

@@ -15,11 +15,10 @@ import (
 	"github.com/blockhouse-san/blockhouse/block/storeurl"
 	"github.com/blockhouse-san/blockhouse/clvm/groups"
 	"github.com/blockhouse-san/blockhouse/clvm/lockd"
-	"github.com/blockhouse-san/blockhouse/clvm/lvmconf"
 	"github.com/blockhouse-san/blockhouse/config"
 	"github.com/blockhouse-san/blockhouse/dlm"
-	"github.com/blockhouse-san/blockhouse/internal/textfile"
 	"github.com/blockhouse-san/blockhouse/node/ipc"
+	"github.com/blockhouse-san/blockhouse/node/kernelstate"
 	machine "github.com/blockhouse-san/blockhouse/node/kernelstate"
 )
 
@@ -50,7 +49,7 @@ func (l *lvm) run(ctx context.Context) {
 
 	failed := ""
 	for ctx.Err() == nil {
-		lvm2 := lvmLocksEnabled()
+		lvm2 := kernelstate.LVMLocksEnabled()
 		o.Socket, o.PidFile = filepath.Join(l.cfg.RunDir, lockd.OwnSocket), ""
 		if lvm2 {
 			o.Socket = lockd.SocketPath(os.Getenv)
@@ -90,7 +89,7 @@ func (l *lvm) serve(ctx context.Context, o lockd.Options, lvm2 bool) error {
 	for {
 		select {
 		case <-t.C:
-			if lvmLocksEnabled() != lvm2 {
+			if kernelstate.LVMLocksEnabled() != lvm2 {
 				cancel()
 			}
 		case err := <-ended:
@@ -147,11 +146,4 @@ func (l *lvm) refresh(ctx context.Context, volume string, hosts []string) error 
 	defer c.Close()
 	_, err := api.Post[api.Done](ctx, c, ipc.PathRefreshHosts, ipc.RefreshRequest{Volume: volume, Hosts: hosts})
 	return err
-}
-
-// lvmLocksEnabled reports whether lvm.conf enables clusterd's locks. It returns false if the file
-// cannot be read.
-func lvmLocksEnabled() bool {
-	b, err := textfile.ReadFile(filepath.Join(lockd.Dir(os.Getenv), lockd.ConfName), lvmconf.MaxFile)
-	return err == nil && lockd.On(string(b))
 }
