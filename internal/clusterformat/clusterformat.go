@@ -34,4 +34,8 @@ const (
 	MountSetup = 5
 	// LogicalVolumes allows managed filesystems on logical volumes, and their refresh on other hosts.
 	LogicalVolumes = 5
+	// Shutdown records the orderly stops of nodes, so that services and filesystems stop before the quorum ends.
+	Shutdown = 5
+	// StandbyComparison lets nodes compare a standby with a running database, and check it before a move.
+	StandbyComparison = 5
 )

@@ -9,10 +9,27 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/run"
 )
 
-// unit is what StartDependents needs to know about a unit.
+// unit is what this package needs to know about a unit.
 type unit struct {
-	active, hasRun       bool
-	requiredBy, wantedBy []string
+	// active is also set for a unit that is starting, or whose start is queued.
+	active, hasRun, loaded bool
+	requiredBy, wantedBy   []string
+}
+
+// unitReader queries each unit once, and keeps the first error.
+type unitReader struct {
+	known map[string]unit
+	err   error
+}
+
+func (r *unitReader) show(ctx context.Context, name string) unit {
+	if _, has := r.known[name]; !has && r.err == nil {
+		var shown string
+		shown, r.err = run.Output(ctx, "systemctl", "show",
+			"--property=ActiveState,Job,LoadState,InactiveExitTimestampMonotonic,RequiredBy,WantedBy", "--", name)
+		r.known[name] = parseUnit(shown)
+	}
+	return r.known[name]
 }
 
 // StartDependents starts the units that the boot has given up because the mount unit of dir took too long. It
@@ -22,17 +39,9 @@ func StartDependents(ctx context.Context, dir string) error {
 	if err != nil {
 		return err
 	}
-	known := map[string]unit{}
-	abandoned := abandonedUnits(mount, func(name string) unit {
-		if _, has := known[name]; !has && err == nil {
-			var shown string
-			shown, err = run.Output(ctx, "systemctl", "show", "--property=ActiveState,InactiveExitTimestampMonotonic,RequiredBy,WantedBy",
-				"--", name)
-			known[name] = parseUnit(shown)
-		}
-		return known[name]
-	})
-	if err == nil && len(abandoned) > 0 {
+	units := unitReader{known: map[string]unit{}}
+	abandoned := abandonedUnits(mount, func(name string) unit { return units.show(ctx, name) })
+	if err = units.err; err == nil && len(abandoned) > 0 {
 		_, err = run.Output(ctx, append([]string{"systemctl", "start", "--no-block", "--"}, abandoned...)...)
 	}
 	return err
@@ -45,7 +54,10 @@ func parseUnit(shown string) unit {
 		key, value, _ := strings.Cut(strings.TrimSpace(line), "=")
 		has[key] = value
 	}
-	return unit{active: has["ActiveState"] == "active", hasRun: has["InactiveExitTimestampMonotonic"] != "0",
+	state := has["ActiveState"]
+	queued := state == "inactive" && has["Job"] != "" && has["Job"] != "0" // a target stays inactive until the boot has reached it
+	return unit{active: queued || slices.Contains([]string{"active", "activating", "reloading"}, state),
+		hasRun: has["InactiveExitTimestampMonotonic"] != "0", loaded: has["LoadState"] == "loaded",
 		requiredBy: strings.Fields(has["RequiredBy"]), wantedBy: strings.Fields(has["WantedBy"])}
 }
 

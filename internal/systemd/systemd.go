@@ -33,6 +33,15 @@ func Stopping(ctx context.Context) bool {
 	return strings.TrimSpace(r.Stdout) == "stopping"
 }
 
+// PoweringOff reports whether systemd is shutting this host down without a reboot.
+func PoweringOff(ctx context.Context) bool {
+	if !Booted() {
+		return false
+	}
+	jobs, _ := run.Output(ctx, "systemctl", "list-jobs", "--no-legend", "--full") // without jobs, nothing shuts down
+	return strings.Contains(jobs, " poweroff.target ") || strings.Contains(jobs, " halt.target ")
+}
+
 // Value escapes the specifiers that systemd would expand in the value of a setting.
 func Value(s string) string { return strings.ReplaceAll(s, "%", "%%") }
 

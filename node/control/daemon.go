@@ -36,6 +36,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/feature/access"
 	"github.com/blockhouse-san/blockhouse/node/feature/migration"
 	"github.com/blockhouse-san/blockhouse/node/feature/quorum"
+	"github.com/blockhouse-san/blockhouse/node/feature/shutdown"
 	"github.com/blockhouse-san/blockhouse/node/feature/volumebackup"
 	"github.com/blockhouse-san/blockhouse/node/ipc"
 )
@@ -188,7 +189,7 @@ func Run(ctx context.Context, cfg config.Config, cfgPath string, log *zap.Logger
 		m.awaitDeferredStops(o.Stopping)
 	}
 	// Shutdown reverses startup: transfer leadership, drain the workers, close the member.
-	return errors.Join(err, d.shutdown(restart))
+	return errors.Join(err, d.shutdown(restart, o.Stopping))
 }
 
 func (d *Daemon) metrics() error {
@@ -392,8 +393,8 @@ func (d *Daemon) abort() error {
 }
 
 // shutdown performs a planned stop. It first transfers leadership, so that no election is needed.
-// The workers then drain and exit or, for a restart, keep running under a longer lease.
-func (d *Daemon) shutdown(restart bool) error {
+// The workers then drain and exit or, for a restart, keep running under a longer lease. progress may be nil.
+func (d *Daemon) shutdown(restart bool, progress func()) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.ended = true
@@ -402,10 +403,13 @@ func (d *Daemon) shutdown(restart bool) error {
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
 	defer cancel()
+	var with shutdown.Company
 	if !restart {
-		d.m.admin.Drain(ctx)
+		if with = d.m.shutdown.Company(); !with.All {
+			d.m.admin.Drain(ctx)
+		}
 	}
-	if _, us := d.m.leaderPeer(); us && d.m.votes.HasActivePeer() {
+	if _, us := d.m.leaderPeer(); us && d.m.votes.HasActivePeer() && !with.NoSuccessor {
 		tctx, tcancel := context.WithTimeout(ctx, 5*time.Second)
 		if err := d.m.raft.LeadershipTransfer(tctx, ""); err != nil {
 			d.log.Warn("cannot transfer leadership before stopping", zap.Error(err))
@@ -423,17 +427,24 @@ func (d *Daemon) shutdown(restart bool) error {
 		deferred, err = d.stopWorkers(ctx)
 		d.m.selfFence.Disarm(err)
 	}
-	if rerr := d.m.votes.Resign(ctx); rerr != nil {
-		d.log.Warn("cannot give up this node's vote; the other voter has no quorum until the arbiter decides", zap.Error(rerr))
+	if !with.Voter { // two voters that stop together can start again in any order
+		if rerr := d.m.votes.Resign(ctx); rerr != nil {
+			d.log.Warn("cannot give up this node's vote; the other voter has no quorum until the arbiter decides", zap.Error(rerr))
+		}
 	}
 	if !restart && !deferred && err == nil {
-		if serr := d.m.joins.Stop(ctx); serr != nil {
+		if serr := d.m.joins.Stop(ctx, with.Ends); serr != nil {
 			d.log.Info("cannot report a clean stop; this node's locks and volumes stay held until it is fenced or rejoins", zap.Error(serr))
 		}
+	}
+	if !restart {
+		d.m.shutdown.Finish(progress)
 	}
 	// At startup Raft restores the last snapshot, and applies later entries only when a leader
 	// confirms them. With a fresh snapshot, a node without quorum can still show its last known
 	// state (RH bz 143487).
+	ctx, cancelSnapshot := context.WithTimeout(context.Background(), 10*time.Second)
+	defer cancelSnapshot()
 	if serr := d.m.raft.Snapshot(ctx); serr != nil {
 		d.log.Warn("cannot take a Raft snapshot at shutdown", zap.Error(serr))
 	}

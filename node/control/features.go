@@ -44,6 +44,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/feature/schedules"
 	"github.com/blockhouse-san/blockhouse/node/feature/services"
 	"github.com/blockhouse-san/blockhouse/node/feature/shares"
+	"github.com/blockhouse-san/blockhouse/node/feature/shutdown"
 	"github.com/blockhouse-san/blockhouse/node/feature/site"
 	"github.com/blockhouse-san/blockhouse/node/feature/snapshots"
 	"github.com/blockhouse-san/blockhouse/node/feature/targets"
@@ -73,6 +74,7 @@ type features struct {
 	netChecks  *netcheck.Checker
 	restarts   *upgrade.Restarts
 	sessions   *targets.Sessions
+	shutdown   *shutdown.Shutdown
 	refusals   *targets.RefusedLogins
 	users      *users.Users
 
@@ -93,6 +95,8 @@ func (m *member) makeFeatures() {
 	deps, self := m.deps(), memberAdapter{m}
 	m.diagnosis = diagnosis.New(deps)
 	deps.Findings, deps.MayBeImpaired = m.diagnosis.Current, m.diagnosis.MayBeImpaired
+	m.shutdown = shutdown.New(deps, func() []feature.Feature { return m.features.all })
+	deps.BeginShutdown = m.shutdown.Begin
 	m.access = access.New(deps, &m.d.audit)
 	m.acks = problems.New(deps, m.fullStatus)
 	m.keys.Ended = m.access.EndedByRotation
@@ -125,6 +129,7 @@ func (m *member) makeFeatures() {
 		quorum.NewVoting(deps, m.disk),
 		m.partitions.Feature(),
 		m.restarts.Feature(),
+		m.shutdown.Feature(),
 		keyFeature(m.keys),
 		m.backups.Feature(),
 		fences.Feature(),
@@ -200,12 +205,13 @@ func keyFeature(keys *keyring.Ring) feature.Feature {
 	}
 }
 
-// prepareStop runs the Stopping functions of all features, and calls progress every second
-// meanwhile.
+// prepareStop waits for everything that depends on this node, and runs the Stopping functions of all
+// features. It calls progress every second meanwhile.
 func (m *member) prepareStop(progress func()) {
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
+		m.shutdown.Await(m.ctx)
 		for _, p := range m.features.all {
 			if p.Stopping != nil {
 				p.Stopping(m.ctx)

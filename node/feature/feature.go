@@ -18,6 +18,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/core/lease"
 	"github.com/blockhouse-san/blockhouse/node/core/localnode"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
+	"github.com/blockhouse-san/blockhouse/node/core/stopping"
 	"github.com/blockhouse-san/blockhouse/node/core/supervisor"
 	"github.com/blockhouse-san/blockhouse/node/core/voters"
 	"github.com/blockhouse-san/blockhouse/node/erasure"
@@ -33,6 +34,9 @@ type Feature struct {
 	// Stopping runs before a planned stop of the node, while the API, the lease and the workers
 	// still work. It does not run before a restart of the control process.
 	Stopping func(ctx context.Context)
+	// Awaited returns the feature's objects that are stopping because of the stops of nodes (node/core/stopping).
+	// The leader calls it for each node that is ready to stop, and the node waits for them.
+	Awaited func() []stopping.Wait
 	// LeaderTasks are the feature's background tasks on the leader. Tasks that belong to no
 	// feature are in node/core/leader.
 	LeaderTasks []leader.Task
@@ -89,6 +93,8 @@ type Deps struct {
 	// MayBeImpaired reports whether this node's control process or the disk of its Raft log seems to be at fault. It
 	// does not wait until a finding is certain.
 	MayBeImpaired func() bool
+	// BeginShutdown announces that this machine is shutting down, or withdraws that announcement.
+	BeginShutdown func(on bool)
 	// Filesystems may be nil if there are no managed filesystems.
 	Filesystems ManagedFilesystems
 

@@ -29,7 +29,7 @@ var (
 	runtimeFiles = []string{"clusterd.pid", "storage.pid", "locks.pid", "services.pid", "finish-stop.pid", "clusterd.sock",
 		"clusterd-storage.sock", "clusterd-locks.sock", "clusterd-services.sock", "dlm.sock", "lvm.sock", "snap.sock",
 		"pending-stop.json", "services.d", "claims", "filesystem-freezes", "syncs", "web", "dlm", "dlm.json", "dlm.lease", "plocks",
-		"gfs2-journals", "boot-logins", "crash-ready", "volume-dir"}
+		"gfs2-journals", "boot-logins", "crash-ready", "paused-units", "volume-dir"}
 )
 
 // The state that a reset and "clusteradm leave" move aside is in directories with these prefixes.

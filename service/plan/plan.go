@@ -50,8 +50,30 @@ type Cluster struct {
 	// Rechecking is the set of services whose volume has just returned. Their owners repeat a failed
 	// check, so the planner does not act on it yet.
 	Rechecking map[string]bool
+	// Suspended has the services from which the orderly stops of nodes take the quorum or a volume.
+	Suspended map[string]Suspension
 
 	predicting bool // a start on an unready node counts as failed
+}
+
+// Suspension keeps a service from starting until stopped nodes have returned.
+type Suspension struct {
+	// Why is a clause for messages. It is empty if the service is not suspended.
+	Why string
+	// Volume is the name of the volume that is lost. It is empty for the loss of the quorum.
+	Volume string
+	// Stop is set if the service must stop now, while it still can.
+	Stop bool
+}
+
+func (s Suspension) wait() Wait {
+	switch {
+	case s.Why == "":
+		return Wait{}
+	case s.Volume == "":
+		return inProgress("%s", s.Why)
+	}
+	return Wait{s.Why, ForVolume, advice.Run("volume show %s", s.Volume)}
 }
 
 // Do is the action of a step.
@@ -234,6 +256,9 @@ func (p *picker) owned(s *service.Service) (*Step, Wait) {
 	case p.nodes[o.Node].Leaving:
 		why := o.Node + " is shutting down"
 		return &Step{Do: Stop, Seq: o.Seq, Node: o.Node, Why: why}, inProgress("%s", why)
+	case p.c.Suspended[s.Name].Stop: // the service would otherwise be killed, even if it is frozen
+		why := p.c.Suspended[s.Name].Why
+		return &Step{Do: Stop, Seq: o.Seq, Node: o.Node, To: o.Node, Why: why}, inProgress("%s", why)
 	case s.Frozen:
 		return nil, p.frozen(s)
 	}
@@ -385,7 +410,7 @@ func (p *picker) unowned(s *service.Service) (*Step, Wait) {
 	case p.c.Locked:
 		return nil, Wait{"services are locked", ForUnlock, unlock}
 	}
-	if w := cmp.Or(p.waitsForOther(s), p.waitsForVolume(s)); w.Why != "" {
+	if w := cmp.Or(p.waitsForOther(s), p.waitsForVolume(s), p.c.Suspended[s.Name].wait()); w.Why != "" {
 		return nil, w
 	}
 	to, why := s.To, ""

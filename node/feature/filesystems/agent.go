@@ -22,6 +22,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/retry"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/localnode"
+	"github.com/blockhouse-san/blockhouse/node/core/stopping"
 )
 
 const (
@@ -42,6 +43,8 @@ type claim struct {
 	// Boot and Request identify the boot and the request for which the filesystem was last mounted.
 	Boot    string `json:"boot,omitempty"`
 	Request uint64 `json:"request,omitempty"`
+	// Paused is set from the start of a pause until the next mount step has succeeded.
+	Paused bool `json:"paused,omitempty"`
 	// Journals is the number of journals that the filesystem had when it was last seen unmounted.
 	Journals int `json:"journals,omitempty"`
 	// Generation is the generation of the filesystem to which Journals applies.
@@ -162,6 +165,10 @@ func (a *agent) reconcile() (todo []step, err error) {
 				claims[id] = claim{Volume: s.Volume, WWID: s.WWID, LogicalMount: r.logicalMount(), Journals: p.KnownJournals,
 					Generation: s.Generation}
 			}
+			if held := claims[id]; s.Kind == stepPause {
+				held.Paused = true
+				claims[id] = held
+			}
 			todo = append(todo, s)
 		}
 	}
@@ -172,7 +179,7 @@ func (a *agent) reconcile() (todo []step, err error) {
 		return nil, err
 	}
 	for _, s := range todo {
-		a.progress[s.ID].running = true
+		a.progress[s.ID].running, a.progress[s.ID].Pausing = true, s.Kind == stepPause
 	}
 	return todo, nil
 }
@@ -186,6 +193,7 @@ func (a *agent) collectResults(claims map[uuid.UUID]claim) {
 	for id, done := range results {
 		p := a.progress[id]
 		p.running, p.last, p.Error = false, done.Kind, nil
+		p.Pausing, p.PauseFailed = false, done.Kind == stepPause && done.err != nil
 		pause := retry.Delay(minPause, maxPause, p.repeats)
 		p.repeats++
 		if done.err != nil {
@@ -194,6 +202,10 @@ func (a *agent) collectResults(claims map[uuid.UUID]claim) {
 		}
 		if held, has := claims[id]; has && done.Kind == stepSuspend {
 			held.Boot = "" // the unmount is not an operator's, so the agent mounts the filesystem again
+			claims[id] = held
+		}
+		if held, has := claims[id]; has && done.Kind == stepMount && done.err == nil {
+			held.Paused = false
 			claims[id] = held
 		}
 		switch {
@@ -241,11 +253,11 @@ func (a *agent) inspect(r *record, c *cluster, node string, p *progress, claims 
 	}
 	request, isHost := r.Hosts[node]
 	mounted := claim{Volume: b.name, WWID: b.wwid, LogicalMount: r.logicalMount(), Boot: a.Boot, Request: request,
-		Journals: held.Journals, Generation: r.Generation}
+		Journals: held.Journals, Generation: r.Generation, Paused: held.Paused}
 	if isHost && p.Mounted {
 		claims[r.ID] = mounted
 	}
-	p.Unmounted = isHost && !p.Mounted && claims[r.ID] == mounted
+	p.Unmounted = isHost && !p.Mounted && !held.Paused && claims[r.ID] == mounted
 }
 
 // nextStep returns the step that a node must run for a filesystem, or a step without a kind. r is
@@ -274,12 +286,17 @@ func nextStep(id uuid.UUID, r *record, c *cluster, node string, here hostReport,
 		Options: r.Options, Format: r.Format, Size: max(r.Size, r.GrowTo), Journals: max(r.Journals, r.journalsNeeded()),
 		Generation: r.Generation, Clone: b.volume != nil && b.volume.Source != nil,
 		Rescan: here.DeviceSize > 0 && here.DeviceSize < b.size}
+	loss := c.loss(r)
 	switch _, isHost := r.Hosts[node]; {
 	case !isHost && (hasClaim || r.isLeaving(node) && c.attached(r, node)):
 		s.Kind = stepRelease
 	case isHost && (b.volume != nil && r.rollingBack(b.volume) || r.Existing && r.Size == 0 && here.Mounted): // a boot may have mounted it
 		if here.DeviceSize > 0 || c.attached(r, node) {
 			s.Kind = stepSuspend
+		}
+	case isHost && loss.Why != "":
+		if loss.Stop && here.Mounted && c.stopping.Nodes[node] != stopping.Begun { // otherwise systemd unmounts it
+			s.Kind = stepPause
 		}
 	case isHost && r.Size == 0:
 		if r.formatter(c) == node && here.Size == 0 {
@@ -288,7 +305,7 @@ func nextStep(id uuid.UUID, r *record, c *cluster, node string, here hostReport,
 				s.Kind = stepAdopt
 			}
 		}
-	case isHost && !here.Mounted && !here.Unmounted && !r.waitsForJournal(c, node) && !c.outOfService(r):
+	case isHost && (!here.Mounted || held.Paused) && !here.Unmounted && !r.waitsForJournal(c, node) && !c.outOfService(r):
 		s.Kind = stepMount
 	case s.Rescan && (isHost || !s.Logical):
 		s.Kind = stepRescan

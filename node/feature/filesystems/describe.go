@@ -93,6 +93,8 @@ func (r *record) describeHost(node string, c *cluster) api.FilesystemHost {
 		h.State, h.Why = api.MountUnmounting, "the volume is about to be rolled back"
 	case c.volume(r) != nil && r.rollingBack(c.volume(r)):
 		h.Why = "the volume is being rolled back"
+	case !report.Mounted && c.loss(r).Why != "":
+		h.Why = c.loss(r).Why
 	case report.Mounted && c.detachedByPromotion(r, node):
 		h.State, h.Why = api.MountUnmounted, whyDetached
 	case report.Mounted && (r.Size > 0 || !r.Existing):

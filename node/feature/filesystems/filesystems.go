@@ -60,6 +60,7 @@ func New(deps feature.Deps, admin *volumes.Admin) (feature.Feature, feature.Mana
 		NodeReport: f.agent.report,
 		Loops:      feature.Loops(f.agent.run, f.thawOverdue),
 		Stopping:   f.awaitOtherHosts,
+		Awaited:    f.awaited,
 		Tasks:      f.tasks,
 		Summarize:  f.summarize,
 		Problems: func(p status.View) []api.Problem {

@@ -70,7 +70,7 @@ func (s *logicalStep) run(ctx context.Context, res *stepResult) error {
 	case stepExtend:
 		res.Size, res.Journals = s.Size, s.Journals
 		return s.extend(ctx)
-	case stepSuspend, stepRelease:
+	case stepSuspend, stepPause, stepRelease:
 		return s.release(ctx)
 	default:
 		return fmt.Errorf("unknown filesystem step %q", s.Kind)
@@ -254,6 +254,9 @@ func (s *logicalStep) release(ctx context.Context) error {
 		if err := s.lv.Deactivate(ctx); err != nil {
 			return api.Errorf(api.CodeConflict, advice.Shell("findmnt %s", s.lv.Path()), "%v", err)
 		}
+	}
+	if s.Kind == stepPause {
+		return nil
 	}
 	s.protect(false)
 	return units.RemoveMount(ctx, s.Mount)

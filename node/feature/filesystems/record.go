@@ -13,6 +13,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/setting"
+	"github.com/blockhouse-san/blockhouse/node/core/stopping"
 )
 
 // records holds the filesystems by name.
@@ -92,6 +93,10 @@ type hostReport struct {
 	// Unmounted is set if the filesystem was mounted and something other than the agent has
 	// unmounted it.
 	Unmounted bool `json:"unmounted,omitempty"`
+	// Pausing is set while the host unmounts the filesystem because nodes are stopping, and PauseFailed if
+	// an attempt has failed (clusterformat.Shutdown).
+	Pausing     bool `json:"pausing,omitempty"`
+	PauseFailed bool `json:"pause_failed,omitempty"`
 	// KnownJournals is the number of journals that the kernel can replay. It reads their list only
 	// when it mounts the filesystem.
 	KnownJournals int `json:"known_journals,omitempty"`
@@ -107,6 +112,8 @@ type cluster struct {
 	members  *members.State
 	storage  *storage.State
 	failures []lockspace.Failure
+	stopping stopping.State
+	claims   []lockspace.Claim     // only while nodes are stopping
 	reports  map[string]nodeReport // by node; only the leader has them
 	// inGrace reports whether a step has just begun. If it is nil, no step has.
 	inGrace func(key string) bool
@@ -115,6 +122,9 @@ type cluster struct {
 // read fills in the facts from the cluster state.
 func (c *cluster) read(v machines.View) {
 	c.members, c.storage, c.failures = v.Members.State(), v.Storage.Shared(), v.Locks.Failures()
+	if c.stopping = stopping.In(v); len(c.stopping.Nodes) > 0 {
+		c.claims = v.Locks.State().Claims
+	}
 }
 
 // outOfService reports whether an error keeps a filesystem unmounted on all hosts (SAFETY §5.23).

@@ -4,13 +4,13 @@ import (
 	"context"
 	"fmt"
 	"maps"
-	"path/filepath"
 	"slices"
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/clvm/lockd"
 	"github.com/blockhouse-san/blockhouse/internal/advice"
+	"github.com/blockhouse-san/blockhouse/internal/clusterformat"
 	"github.com/blockhouse-san/blockhouse/internal/systemd"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
@@ -46,21 +46,21 @@ func (f *filesystems) shutdownHandler(ctx context.Context, _ api.Principal, _ ap
 
 // hasSharedVolumes reports whether a logical volume of a shared group is active on this host.
 func (f *filesystems) hasSharedVolumes() bool {
-	started, _ := lockd.ReadStarted(filepath.Join(f.Config.DataDir, kernelstate.GroupsFile)) // the locks worker logs this error
+	started, _ := kernelstate.StartedGroups(f.Config.DataDir) // the locks worker logs this error
 	return slices.ContainsFunc(started, func(g lockd.Started) bool {
 		active, _ := kernelstate.ActiveIn(g)
-		return g.Name != "" && len(active) > 0
+		return len(active) > 0
 	})
 }
 
 // awaitOtherHosts delays the shutdown of this machine while other hosts are shutting down and have
 // not unmounted yet. An unmount needs quorum and a replica, so the slowest host would hang if all
-// machines were shut down together.
+// machines were shut down together. From clusterformat.Shutdown on, node/feature/shutdown does that.
 func (f *filesystems) awaitOtherHosts(ctx context.Context) {
 	all, _ := stored.Get(f) // the leader task logs a setting that cannot be decoded
 	var lockspaces int
 	f.Cluster().Read(func(v machines.View) { lockspaces = len(v.Locks.State().Spaces) })
-	if len(all)+lockspaces == 0 || !shuttingDown(ctx) {
+	if f.Format() >= clusterformat.Shutdown || len(all)+lockspaces == 0 || !shuttingDown(ctx) {
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, shutdownWait)

@@ -31,6 +31,7 @@ const (
 	stepFormat  stepKind = "format"  // attach the disk exclusively, format it, and adopt it
 	stepAdopt   stepKind = "adopt"   // attach the disk, and prepare its filesystem for the hosts
 	stepSuspend stepKind = "suspend" // unmount and detach the disk for a rollback
+	stepPause   stepKind = "pause"   // stop the units that need the mount, and suspend it until stopped nodes return
 	stepIdle    stepKind = "idle"    // check that the filesystem can be unmounted
 	stepMount   stepKind = "mount"   // attach and mount the disk, now and at every boot
 	stepRescan  stepKind = "rescan"  // give the device the size of the volume
@@ -155,7 +156,7 @@ func RunStep(ctx context.Context, path string) error {
 		res.Faults = s.Check.faults(ctx, s.Mount)
 	} else if s.Kind == stepCheck {
 		res.Faults = hostdisk.CheckGFS2(ctx, s.WWID, s.Mount)
-	} else if err := s.run(ctx, &res); err != nil {
+	} else if err := s.runWithDependents(ctx, &res); err != nil {
 		res.Error = api.AsError(err)
 	}
 	b, err := json.Marshal(res)
@@ -204,7 +205,7 @@ func (s *step) run(ctx context.Context, res *stepResult) error {
 		return s.adopt(ctx, host, cluster, res)
 	case stepIdle:
 		return hostdisk.CheckIdle(s.Volume, s.WWID)
-	case stepSuspend:
+	case stepSuspend, stepPause:
 		return host.Suspend(ctx, cluster, s.Volume, s.WWID)
 	case stepMount:
 		// A host that was down has not been checked yet.

@@ -71,8 +71,8 @@ type stopReply struct {
 
 // Stop lets the other nodes take over this node's resources immediately. The workers must have
 // exited and must not be restarted. If Stop fails, the other nodes wait for a fence, as they do for
-// any lost node.
-func (jo *Joins) Stop(ctx context.Context) error {
+// any lost node. With endsQuorum, a leader records its own stop, because no other leader will follow.
+func (jo *Joins) Stop(ctx context.Context, endsQuorum bool) error {
 	ctx, cancel := context.WithTimeout(ctx, max(stopTime, jo.Config.Times().TTL))
 	defer cancel()
 	jo.mu.Lock()
@@ -83,15 +83,29 @@ func (jo *Joins) Stop(ctx context.Context) error {
 		return errors.New("this node is not an active cluster member")
 	}
 
-	evict := func() (stopReply, error) {
-		in, err := postToLeader[stopReply](ctx, jo, pathStopping, jo.stopping())
+	evict := func() (in stopReply, err error) {
+		err = jo.withLeader(ctx, endsQuorum, func(p localnode.Peer, us bool) (err error) {
+			if us {
+				in, err = jo.evictStopped(ctx, jo.stopping())
+			} else {
+				in, err = api.Post[stopReply](ctx, jo.Client(p), pathStopping, jo.stopping())
+			}
+			return err
+		})
 		if err == nil {
 			jo.stopped.Store(true)
 		}
 		return in, err
 	}
-	return stopCleanly(jo.inspectSelf, evict,
-		func(path string, q admission) (api.Done, error) { return postToLeader[api.Done](ctx, jo, path, q) })
+	return stopCleanly(jo.inspectSelf, evict, func(path string, q admission) (done api.Done, err error) {
+		return done, jo.withLeader(ctx, endsQuorum, func(p localnode.Peer, us bool) (err error) {
+			if us {
+				return jo.fenceStopped(ctx, q)
+			}
+			_, err = api.Post[api.Done](ctx, jo.Client(p), path, q)
+			return err
+		})
+	})
 }
 
 // stopping returns the request of the first step.
@@ -117,6 +131,7 @@ func stopCleanly(look func() admission, evict func() (stopReply, error),
 	if q.Proof.Clean() == "" {
 		return q.heldResourcesError()
 	}
+	q.epoch = in.Epoch
 	_, err = prove(pathWithEpoch(pathStopped, in.Epoch), q)
 	return err
 }
@@ -130,27 +145,23 @@ func (q *admission) heldResourcesError() error {
 	return fmt.Errorf("this node is still using cluster resources: %s", strings.Join(append(q.Proof.Found, q.ProofError), "; "))
 }
 
-// postToLeader posts body to the current leader. It retries until the request succeeds or is
-// refused, no other node leads, or ctx is done.
-func postToLeader[T any](ctx context.Context, jo *Joins, path string, body any) (out T, err error) {
+// withLeader calls send with the current leader. It retries until the request succeeds or is refused, no node
+// leads, or ctx is done. This node counts as a leader only if orSelf is set.
+func (jo *Joins) withLeader(ctx context.Context, orSelf bool, send func(p localnode.Peer, us bool) error) (err error) {
 	for lastLeader := jo.Clock.Now(); ; {
-		p, us := jo.Leader()
-		switch {
-		case us:
-			return out, errors.New("no other node can take over as the leader")
-		case p.API == "" && (jo.LeaseLeft() <= 0 || jo.Clock.Now().Sub(lastLeader) > electionTime):
-			return out, errors.New("the cluster has no quorum")
-		case p.API != "":
-			if out, err = api.Post[T](ctx, jo.Client(p), path, body); err == nil {
-				return out, nil
-			}
-			if !Retryable(err) && api.AsError(err).Code != api.CodeUnreachable {
-				return out, err
+		switch p, us := jo.Leader(); {
+		case us && !orSelf:
+			return errors.New("no other node can take over as the leader")
+		case us || p.API != "":
+			if err = send(p, us); err == nil || !Retryable(err) && api.AsError(err).Code != api.CodeUnreachable {
+				return err
 			}
 			lastLeader = jo.Clock.Now()
+		case jo.LeaseLeft() <= 0 || jo.Clock.Now().Sub(lastLeader) > electionTime:
+			return errors.New("the cluster has no quorum")
 		}
 		if jo.Clock.Sleep(ctx, 10*time.Millisecond) != nil {
-			return out, errors.Join(err, ctx.Err())
+			return errors.Join(err, ctx.Err())
 		}
 	}
 }

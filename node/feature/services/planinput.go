@@ -11,6 +11,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/core/drain"
 	"github.com/blockhouse-san/blockhouse/node/core/lease"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
+	"github.com/blockhouse-san/blockhouse/node/core/stopping"
 	"github.com/blockhouse-san/blockhouse/service/plan"
 )
 
@@ -29,6 +30,7 @@ func (s *services) cluster() plan.Cluster {
 			return
 		}
 		drained, dead := drain.In(v), status.DeadNetworks(&status.View{Members: v.Members.State(), Leases: leases})
+		stops := stopping.In(v)
 		for _, r := range v.Members.State().List() {
 			seen := leases[r.Name]
 			expired := leads && seen.Left <= 0
@@ -45,13 +47,14 @@ func (s *services) cluster() plan.Cluster {
 			if out.Site.Up[r.Name] {
 				addReport(&out, r.Name, &w)
 			}
-			if w.Leaves {
+			if w.Leaves || r.Active() && stops.Has(r.Name) {
 				n.Down, n.Leaving = r.Name+" is shutting down", true
 			} else if expired {
 				n.Down = r.Name + " has no valid lease"
 			}
 			out.Nodes = append(out.Nodes, n)
 		}
+		out.Suspended = suspensions(v, &out)
 		out.Site.Volumes = volumesFor(&status.View{Storage: v.Storage.Shared(), Leases: leases}, out.Services, out.VolumesBelow)
 	})
 	if len(out.Services.Services) > 0 {

@@ -45,6 +45,8 @@ type services struct {
 	defining   sync.Mutex                        // held from the validation of a configuration until it is committed
 	strays     atomic.Pointer[map[string]string] // the last result of findStrays
 
+	workerAbsent status.FailureTracker // since when an evacuation has found the services worker missing
+
 	volumesBelow atomic.Pointer[map[string][]string] // the last result of findVolumesBelow
 }
 
@@ -85,6 +87,7 @@ func New(n feature.Deps) (feature.Feature, Definer) {
 			ipc.ServiceReport: s.commitReport, ipc.ServiceDatabase: s.commitDatabase},
 		Name:       reportKey,
 		Stopping:   s.evacuate,
+		Awaited:    s.awaited,
 		NodeReport: s.report,
 		Loops:      []func(context.Context){s.findStrays, s.checkReadiness, s.findVolumesBelow},
 		Summarize:  s.summarize,
