@@ -165,7 +165,8 @@ func (a *agent) reconcile() (todo []step, err error) {
 				claims[id] = claim{Volume: s.Volume, WWID: s.WWID, LogicalMount: r.logicalMount(), Journals: p.KnownJournals,
 					Generation: s.Generation}
 			}
-			if held := claims[id]; s.Kind == stepPause {
+			if s.Kind == stepPause {
+				held := claims[id]
 				held.Paused = true
 				claims[id] = held
 			}
