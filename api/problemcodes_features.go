@@ -94,6 +94,9 @@ const (
 	// ProblemServiceStandbyNotReady means that a node that is allowed to run a service reports that
 	// it could not start it. It is advice, unless the service must follow another service.
 	ProblemServiceStandbyNotReady ProblemCode = "service.standby-not-ready"
+	// ProblemServiceStandbyDiffers means that a standby would run a database with other settings, files or
+	// another version than the running server has. It is advice.
+	ProblemServiceStandbyDiffers ProblemCode = "service.standby-differs"
 	// ProblemServiceEditReverted means that a service did not start after an edit within the last
 	// 10 minutes, so the cluster has restored its previous definition.
 	ProblemServiceEditReverted ProblemCode = "service.edit-reverted"

@@ -140,6 +140,7 @@ type ServiceChange struct {
 	Frozen   *bool  `json:"frozen,omitempty"`          // the cluster takes no action on a frozen service
 	To       string `json:"to,omitempty" audit:"show"` // node to move to, without a placement constraint
 	Restart  bool   `json:"restart,omitempty"`
+	Force    bool   `json:"force,omitempty"` // move the service even if the node is not ready for it
 }
 
 // ServiceRelease is an operator's manual confirmation that a service is not running on its lost

@@ -49,6 +49,7 @@ contents:
   - {src: packaging/ocf/systemd, dst: /usr/lib/ocf/resource.d/blockhouse/systemd, file_info: {mode: 0755}}
   - {src: packaging/modprobe.conf, dst: /lib/modprobe.d/blockhouse.conf, packager: deb, file_info: {mode: 0644}}
   - {src: packaging/modprobe.conf, dst: /usr/lib/modprobe.d/blockhouse.conf, packager: rpm, file_info: {mode: 0644}}
+  - {src: packaging/logrotate, dst: /etc/logrotate.d/blockhouse, type: config|noreplace, file_info: {mode: 0644}}
   - {src: packaging/firewalld.xml, dst: /usr/lib/firewalld/services/blockhouse.xml, file_info: {mode: 0644}}
   # The first installation copies this file to /etc/blockhouse. packaging/maintainer.sh explains why.
   - {src: packaging/clusterd.toml, dst: /usr/share/blockhouse/clusterd.toml, file_info: {mode: 0644}}

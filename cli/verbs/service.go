@@ -91,8 +91,8 @@ func isBlocked(s api.Service) bool {
 
 // serviceMove moves a service to node. If the service cannot run there, it withdraws the request,
 // so that the service does not move unexpectedly later.
-func (a *app) serviceMove(ctx context.Context, name, node string) error {
-	was, err := post[api.Service](ctx, a, servicePath(name), api.ServiceChange{To: node})
+func (a *app) serviceMove(ctx context.Context, name, node string, force bool) error {
+	was, err := post[api.Service](ctx, a, servicePath(name), api.ServiceChange{To: node, Force: force})
 	if err != nil {
 		return err
 	}
@@ -151,11 +151,17 @@ service has failed.`
 		return a.serviceChange(ctx, args[0], api.ServiceChange{Disabled: &yes},
 			func(s api.Service) bool { return s.Node == "" })
 	})
+	var force bool
 	move := a.verb("move NAME NODE", "Move a service to another node", func(ctx context.Context, args []string) error {
-		return a.serviceMove(ctx, args[0], args[1])
+		return a.serviceMove(ctx, args[0], args[1], force)
 	})
+	move.Flags().BoolVar(&force, "force", false, "move the service even if the node is not ready for it")
 	move.Long = `Move a service to another node once. The move does not create a placement
 constraint, so the cluster may move the service again later.
+
+The node first checks whether it could start the service. The move is refused if
+it could not, or if one of its settings would change the meaning of a database's
+data.
 
 A service with --failback moves to a more preferred node the next time that such
 a node returns after being offline.`

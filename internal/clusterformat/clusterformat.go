@@ -38,4 +38,6 @@ const (
 	Shutdown = 5
 	// StandbyComparison lets nodes compare a standby with a running database, and check it before a move.
 	StandbyComparison = 5
+	// RotatedLogs makes the error log of a database a link, which the previous release does not follow.
+	RotatedLogs = 5
 )

@@ -18,7 +18,7 @@ func TestOnlyWantedUnitsThatNeverRanAreStarted(t *testing.T) {
 		"on-suspend.service": never + "WantedBy=sleep.target\n",
 		"sleep.target":       never,
 		"db.service":         "ActiveState=active\n",
-		"multi-user.target":  "ActiveState=active\n",
+		"multi-user.target":  never + "Job=1\n",
 	}
 	got := abandonedUnits("srv.mount", func(name string) unit { return parseUnit(shown[name]) })
 	if !slices.Equal(got, []string{`db@a\x2db.service`, "web.service"}) {

@@ -40,7 +40,7 @@ func TestRequestsDuringStartupAndAfterShutdown(t *testing.T) {
 	if w := status(); w.Code != http.StatusOK || !strings.Contains(w.Body.String(), string(api.ProblemNodeNoCluster)) {
 		t.Errorf("asked without a cluster: %d %s", w.Code, w.Body)
 	}
-	if err := d.shutdown(false); err != nil {
+	if err := d.shutdown(false, nil); err != nil {
 		t.Fatal(err)
 	}
 	if w := status(); w.Code == http.StatusOK || strings.Contains(w.Body.String(), "clusteradm init") ||

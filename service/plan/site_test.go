@@ -127,3 +127,24 @@ func TestAPredictionKnowsQuorumFencingAndReplicas(t *testing.T) {
 		}
 	}
 }
+
+func TestASuspendedServiceStopsAndDoesNotStart(t *testing.T) {
+	t.Parallel()
+	for name, x := range map[string]struct {
+		s    *service.Service
+		stop bool
+		want Do
+	}{
+		"running":                 {one("a", on("n1")), true, Stop},
+		"frozen":                  {one("a", on("n1"), frozen), true, Stop},
+		"its volume is gone":      {one("a", on("n1")), false, ""},
+		"stopped":                 {one("a"), true, ""},
+		"stopped, without volume": {one("a"), false, ""},
+	} {
+		c := threeVoters(nodes("n1", "n2", "n3"), "n1", x.s)
+		c.Suspended = map[string]Suspension{"a": {Why: "n2 stops", Volume: "db", Stop: x.stop}}
+		if p := Next(c); len(p.Steps) != min(1, len(x.want)) || x.want != "" && (p.Steps[0].Do != x.want || p.Steps[0].To != "n1") {
+			t.Errorf("%s: got %+v", name, p)
+		}
+	}
+}

@@ -1,7 +1,6 @@
 package resource
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -10,6 +9,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"go.uber.org/zap"
 
 	"github.com/blockhouse-san/blockhouse/internal/env"
 	"github.com/blockhouse-san/blockhouse/internal/floatingip"
@@ -112,15 +113,49 @@ func (ip) monitor(ctx context.Context, m *Machine, j job) error {
 	if err != nil {
 		return err
 	}
-	if has, err := m.Addresses.Has(a); err != nil || !has {
-		return cmp.Or(err, errStopped)
-	}
 	on := m.addressesFor(j.placed)
+	if has, err := m.Addresses.Has(a); err != nil || !has {
+		if err != nil {
+			return err
+		}
+		return m.retake(ctx, j, a)
+	}
 	err = awaitCarrier(ctx, on, a, j.timeout("check", carrierTime), true)
 	if network, ok := on.(linked); ok && err == nil {
 		err = network.Route(a) // the interface may have been down since the last check
 	}
 	return err
+}
+
+// retake takes an address again that something else has removed, such as a restart of systemd-networkd. That
+// restart may also remove the interface's own address for a moment.
+func (m *Machine) retake(ctx context.Context, j job, a netip.Addr) error {
+	on, owns := m.addressesFor(j.placed), func() bool { return m.Owns != nil && m.Owns(j.service) }
+	if !owns() {
+		return errStopped
+	}
+	err := awaitCarrier(ctx, on, a, j.timeout("check", carrierTime), true)
+	if err == nil && owns() {
+		err = on.Take(ctx, a)
+	}
+	if !owns() { // The supervisor removes the addresses only once when the lease expires (SAFETY §8.4).
+		return errors.Join(errStopped, m.Addresses.Drop(a))
+	}
+	if err != nil {
+		return fmt.Errorf("the address was removed, and cannot be taken again: %w", err)
+	}
+	m.log("took a missing address of a service again", zap.String("service", j.service), zap.Stringer("address", a))
+	return nil
+}
+
+// LacksAddress reports whether an address that a running service has on this node's interfaces is missing.
+func (m *Machine) LacksAddress(s *service.Spec) bool {
+	for a := range m.links(s, "ip") {
+		if has, err := m.Addresses.Has(a); err == nil && !has {
+			return true
+		}
+	}
+	return false
 }
 
 func (ip) stop(ctx context.Context, m *Machine, j job) error {

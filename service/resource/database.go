@@ -3,6 +3,7 @@ package resource
 import (
 	"cmp"
 	"context"
+	"database/sql"
 	"errors"
 	"fmt"
 	"os"
@@ -12,6 +13,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"syscall"
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/internal/distro"
@@ -111,26 +113,20 @@ type launch struct {
 }
 
 func (x database) start(ctx context.Context, m *Machine, j job) error {
-	err := x.begin(ctx, m, j, j.mounts)
-	if x == mysql {
-		return withAppArmorHint(err, "/etc/apparmor.d/usr.sbin.mysqld", filepath.Dir(j.Params["datadir"]))
+	x.disconnect(m, j)
+	_ = os.Remove(x.runFile(j, setupFile)) // Only a server that was killed leaves the file.
+	if err := x.begin(ctx, m, j, j.mounts); err != nil {
+		program, _ := x.program(m) // Without a binary, err is about that.
+		return nodeAppArmor.withHint(err, program, filepath.Dir(j.Params["datadir"]))
 	}
-	return err
-}
-
-// withAppArmorHint adds advice to an error that the AppArmor profile of MySQL's package may have
-// caused.
-func withAppArmorHint(err error, profile, dir string) error {
-	if err == nil || !strings.Contains(err.Error(), "ermission denied") {
+	bounded, cancel := context.WithTimeout(ctx, loginTime)
+	defer cancel()
+	_ = x.lastingSession(bounded, m, j, func(c *sql.Conn) error { // The first check repeats this, and reports an error.
+		_, err := c.ExecContext(bounded, checkSession)
 		return err
-	}
-	if _, missing := os.Stat(profile); missing != nil {
-		return err
-	}
-	own := filepath.Join(filepath.Dir(profile), "local", filepath.Base(profile))
-	return fmt.Errorf("AppArmor may be denying the server access to its files: add %q to %s on every node, "+
-		"then run apparmor_parser -r %s: %w",
-		dir+"/** rwk, /run/mysqld/** rwk,", own, profile, err)
+	})
+	x.saveSetup(ctx, m, j, nil)
+	return nil
 }
 
 // begin starts the server. The filesystem of the data directory and those in mounts count as the
@@ -173,6 +169,11 @@ func (x database) begin(ctx context.Context, m *Machine, j job, mounts []string)
 	if err := l.prepare(ctx, s, fixes); err != nil {
 		return err
 	}
+	if m.RotatesLogs != nil && m.RotatesLogs() {
+		if err := l.linkLog(); err != nil {
+			return err
+		}
+	}
 	if err := l.checkGenerations(ctx, s); err != nil {
 		return err
 	}
@@ -180,7 +181,7 @@ func (x database) begin(ctx context.Context, m *Machine, j job, mounts []string)
 	if err := l.apply(ctx, fixes); err != nil {
 		return err
 	}
-	if err := l.relinkImportedBinlog(ctx, logs.binlog); err != nil {
+	if err := l.relinkLogs(ctx, s, fixes); err != nil {
 		return err
 	}
 	return l.serveAndRecord(ctx, m, s, slices.Concat(l.command(), argumentsOf(fixes)), logs)
@@ -271,7 +272,7 @@ func (l *launch) serve(ctx context.Context, args []string) error {
 		return err
 	}
 	defer notify.c.Close()
-	log := l.kind.log(l.job)
+	log := l.kind.logFile(l.job)
 	before := sizeOf(log)
 	bounded, cancel := context.WithTimeout(ctx, supervisorSlack)
 	defer cancel()
@@ -367,5 +368,9 @@ func (x database) gone(ctx context.Context, j job, limit time.Duration, logged i
 	if err != nil || r.TimedOut {
 		return err
 	}
-	return fmt.Errorf("the server exited with status %d: %s", r.Exit, cmp.Or(exitReason(x.log(j), logged), "see "+x.log(j)))
+	why := cmp.Or(exitReason(x.log(j), logged), "see "+x.log(j))
+	if r.Exit == 128+int(syscall.SIGKILL) { // The server could not log this.
+		why = killReason(kernelLog(), x.pid(j))
+	}
+	return fmt.Errorf("the server exited with status %d: %s", r.Exit, why)
 }

@@ -18,7 +18,7 @@ import (
 const checkTable = checkAccount + ".health"
 
 // errHung is the result of a health check that ran out of time.
-var errHung = errors.New("the server did not complete a test transaction")
+var errHung = errors.New("the server did not complete")
 
 // tooManyConnections is the error of a server that has no connection left, not even the one that it
 // reserves for privileged accounts.
@@ -27,14 +27,17 @@ const tooManyConnections = 1040
 const noConnection = "all connections are in use, so new clients are refused: close connections, or raise max_connections"
 
 // checkSession makes a session independent of the server's defaults. The short lock timeouts turn the
-// wait for a backup's lock into an error that differs from a hang.
+// wait for a backup's lock into an error that differs from a hang. The long wait_timeout keeps the connection
+// open between two checks.
 const checkSession = "SET SESSION sql_mode = 'NO_ENGINE_SUBSTITUTION', sql_log_bin = 0, autocommit = 1, " +
-	"lock_wait_timeout = 1, innodb_lock_wait_timeout = 1, sql_select_limit = 1000000, sql_big_selects = 1"
+	"lock_wait_timeout = 1, innodb_lock_wait_timeout = 1, sql_select_limit = 1000000, sql_big_selects = 1, wait_timeout = 2000000"
 
 // The numbers of the server's errors that the check handles.
 var (
 	// deniedErrors reject an account, so another account may work.
 	deniedErrors = []uint16{1045, 1698}
+	// disconnectErrors precede the end of a connection that was killed or has been idle for too long.
+	disconnectErrors = []uint16{1053, 1927, 4031}
 	// missingErrors report that the check's database or table does not exist.
 	missingErrors = []uint16{1049, 1146, 1932}
 	// systemErrors have an error number of the operating system in their text.
@@ -43,11 +46,6 @@ var (
 
 // brokenDisk matches EIO and EROFS in the text of one of systemErrors.
 var brokenDisk = regexp.MustCompile(`(?i)\b(errno|errcode|error):? (5|30)\b`)
-
-// loginError means that the server has refused every account of the node.
-type loginError struct{ error }
-
-func (e loginError) Unwrap() error { return e.error }
 
 // answered reports whether err is a response of the server.
 func answered(err error) bool { return errorNumber(err) != 0 || errors.As(err, new(loginError)) }
@@ -66,75 +64,25 @@ func errorNumber(err error) uint16 {
 	return 0
 }
 
-// session logs in to the server, calls use, and logs out in a way that the server does not count as
-// an aborted connection. If the server refuses the login with an error other than
-// tooManyConnections, session returns a loginError.
-func (x database) session(ctx context.Context, j job, use func(*sql.Conn) error) error {
-	var first error
-	for _, a := range x.accounts(j) {
-		config := client.NewConfig()
-		config.Net, config.Addr, config.User, config.Passwd = "unix", x.socket(j), a.name, a.password
-		config.Logger = &client.NopLogger{}
-		connector, err := client.NewConnector(config)
-		if err != nil {
-			return err
-		}
-		db := sql.OpenDB(connector)
-		c, err := db.Conn(ctx)
-		refused := errorNumber(err)
-		if err == nil {
-			err = use(c)
-			_ = c.Close() // The result of use is what counts.
-		}
-		_ = db.Close() // This error does not matter either.
-		if refused == tooManyConnections || refused == 0 && !unsupportedLogin(err) {
-			return err
-		}
-		first = cmp.Or(first, err)
-		if refused != 0 && !slices.Contains(deniedErrors, refused) {
-			break
-		}
-	}
-	return loginError{fmt.Errorf("the node cannot log in (%w): %s", first, x.accountRepair(j))}
-}
-
-// accountRepair tells an administrator how to restore the check account.
-func (x database) accountRepair(j job) string {
-	if len(x.accounts(j)) == 1 { // The start has not created the account.
-		return "restart the service while the server can write, which creates the account " + checkAccount
-	}
-	return fmt.Sprintf("restart the service, or run SET sql_log_bin = 0; DROP USER IF EXISTS %[1]s@localhost; "+
-		"CREATE USER %[1]s@localhost IDENTIFIED BY '<contents of %[2]s>'; GRANT ALL ON *.* TO %[1]s@localhost",
-		checkAccount, x.runFile(j, passwordFile))
-}
-
-// unsupportedLogin reports whether the server asked for an authentication method that the client
-// does not offer.
-func unsupportedLogin(err error) bool {
-	return errors.Is(err, client.ErrUnknownPlugin) || errors.Is(err, client.ErrCleartextPassword) ||
-		errors.Is(err, client.ErrOldPassword)
-}
-
-// answers reports whether the server handles a login.
-func (x database) answers(ctx context.Context, j job) bool {
-	ctx, cancel := context.WithTimeout(ctx, loginTime)
-	defer cancel()
-	err := x.session(ctx, j, func(*sql.Conn) error { return nil })
-	return err == nil || answered(err)
-}
-
 // monitor has three results. The server is healthy if it commits. It is dead if it has exited, hangs
 // or reports a failed disk. Any other server is degraded, because a restart would only interrupt it.
 func (x database) monitor(ctx context.Context, m *Machine, j job) error {
-	if err := x.gone(ctx, j, 0, max(0, sizeOf(x.log(j))-1<<16)); err != nil {
+	if err := x.exited(ctx, j, nil); err != nil {
 		return err
 	}
-	switch err := x.commit(ctx, j, j.timeout("check", commitTime)); {
+	limit := j.timeout("check", commitTime)
+	err := x.commit(ctx, m, j, limit)
+	if err == nil { // The lasting connection does not show whether a new client is served.
+		err = checked(ctx, limit, "a login", func(ctx context.Context) error {
+			return x.session(ctx, j, func(*sql.Conn) error { return nil })
+		})
+	}
+	switch {
 	case errors.Is(err, errHung) && j.hasFullFilesystem(ctx):
 		j.degrade("%v, and is probably waiting for free space", err)
 		return nil
 	case fatal(err):
-		return err
+		return cmp.Or(x.exited(ctx, j, err), err)
 	case errorNumber(err) == tooManyConnections:
 		j.degrade("%s", noConnection)
 		return nil
@@ -146,20 +94,38 @@ func (x database) monitor(ctx context.Context, m *Machine, j job) error {
 	}
 	x.inspect(ctx, m, j)
 	x.checkInstalledServer(ctx, m, j)
+	x.checkBinary(j)
 	if series := readRunFile(x.runFile(j, failedUpgradeFile)); series != "" {
 		j.degrade("mariadb-upgrade to %.20s has failed: see %s, then restart the service", series, x.log(j))
 	}
 	return nil
 }
 
+// exited returns why the server has exited, or nil. If a check has failed without a hang, the server may be exiting
+// just now, so exited waits briefly for the real cause.
+func (x database) exited(ctx context.Context, j job, failure error) error {
+	var wait time.Duration
+	if failure != nil && !errors.Is(failure, errHung) && !answered(failure) {
+		wait = time.Second
+	}
+	return x.gone(ctx, j, wait, max(0, sizeOf(x.log(j))-1<<16))
+}
+
 // commit returns an error unless the server commits a transaction within limit or is read-only.
-func (x database) commit(ctx context.Context, j job, limit time.Duration) error {
+func (x database) commit(ctx context.Context, m *Machine, j job, limit time.Duration) error {
+	return checked(ctx, limit, "a test transaction", func(ctx context.Context) error {
+		return x.lastingSession(ctx, m, j, func(c *sql.Conn) error { return exercise(ctx, c) })
+	})
+}
+
+// checked runs one part of a check within limit. It repeats the part if its connection has ended, because an
+// administrator may have killed that.
+func checked(ctx context.Context, limit time.Duration, what string, part func(context.Context) error) error {
 	bounded, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
-	use := func(c *sql.Conn) error { return exercise(bounded, c) }
-	err := x.session(bounded, j, use)
-	if err != nil && !answered(err) && bounded.Err() == nil { // An administrator may have killed the connection.
-		err = x.session(bounded, j, use)
+	err := part(bounded)
+	if err != nil && (!answered(err) || slices.Contains(disconnectErrors, errorNumber(err))) && bounded.Err() == nil {
+		err = part(bounded)
 	}
 	switch {
 	case err == nil || errors.As(err, new(loginError)):
@@ -167,9 +133,9 @@ func (x database) commit(ctx context.Context, j job, limit time.Duration) error 
 	case ctx.Err() != nil:
 		return ctx.Err()
 	case bounded.Err() != nil:
-		return fmt.Errorf("%w within %v", errHung, limit)
+		return fmt.Errorf("%w %s within %v", errHung, what, limit)
 	}
-	return fmt.Errorf("the test transaction failed: %w", err)
+	return fmt.Errorf("%s failed: %w", what, err)
 }
 
 // exercise makes the server reopen rotated logs, and commits one row durably unless the server is
@@ -198,7 +164,7 @@ func exercise(ctx context.Context, c *sql.Conn) error {
 		return err
 	}
 
-	// Debian's logrotate rules rename the logs, but notify only the server on the default socket. A
+	// logrotate renames the logs, and notifies at most the server on the default socket. A
 	// rotated log is missing or empty. Logs outside /var/log are not examined, because their
 	// filesystem may hang.
 	for kind, file := range map[string]string{"ERROR": errorLog, "SLOW": slowLog, "GENERAL": generalLog} {
@@ -213,8 +179,8 @@ func exercise(ctx context.Context, c *sql.Conn) error {
 		return nil
 	}
 
-	// Consecutive checks use different rows, so that the row lock of a hanging check cannot pass for a
-	// backup's lock.
+	// A check that hangs loses its connection. The next one uses another row, so that the row lock of the first
+	// cannot pass for a backup's lock.
 	const write = "REPLACE INTO " + checkTable + " VALUES (CONNECTION_ID() % 64, UUID())"
 	if err = execute(write); slices.Contains(missingErrors, errorNumber(err)) {
 		// After the restore of a partial backup, InnoDB still has the table although its files are gone.

@@ -1,25 +1,71 @@
 package resource
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
 	"os"
+	"path/filepath"
 	"strings"
 	"syscall"
 	"time"
+
+	"golang.org/x/sys/unix"
 )
 
-// log returns the file to which the server writes its errors. Debian's logrotate rules cover the
-// directory.
+// log returns the name of the server's error log.
 func (database) log(j job) string { return "/var/log/mysql/" + j.service + ".log" }
+
+// rotatedExtension ends the name of the file to which log is a link. Debian's logrotate rule for *.log fails without
+// a server on the default socket, but it skips links. packaging/logrotate covers this extension.
+const rotatedExtension = ".blockhouse.err"
+
+// logFile returns the file that has the server's error log. Root must follow no other link in that directory.
+func (x database) logFile(j job) string {
+	if target, _ := os.Readlink(x.log(j)); target == j.service+rotatedExtension {
+		return filepath.Join(filepath.Dir(x.log(j)), target)
+	}
+	return x.log(j)
+}
+
+// linkLog renames the error log, which prepare has created, and replaces it by a link.
+func (l *launch) linkLog() error {
+	log := l.kind.log(l.job)
+	file := strings.TrimSuffix(log, ".log") + rotatedExtension
+	if l.kind.logFile(l.job) == log {
+		moved := file
+		if sizeOf(file) > 0 { // Someone has removed the link.
+			moved = log + ".old"
+		}
+		if err := cmp.Or(os.Rename(log, moved), os.Symlink(filepath.Base(file), log)); err != nil {
+			return fmt.Errorf("prepare the server's log: %w", err)
+		}
+	}
+	return os.Lchown(file, l.uid, l.gid)
+}
+
+// kernelLog returns the kernel's message buffer, or "".
+func kernelLog() string {
+	b := make([]byte, 1<<20)
+	n, _ := unix.Klogctl(unix.SYSLOG_ACTION_READ_ALL, b) // This needs a privilege.
+	return string(b[:max(0, n)])
+}
+
+// killReason returns who has sent SIGKILL to a process, according to the kernel's log.
+func killReason(kernelLog string, pid int) string {
+	if strings.Contains(kernelLog, fmt.Sprintf("Killed process %d (", pid)) {
+		return "the kernel's OOM killer has killed it: lower innodb_buffer_pool_size or max_connections, or add memory"
+	}
+	return "another process has killed it with SIGKILL"
+}
 
 // note appends a warning to the server's log, where an administrator looks for the reason of a
 // setting.
 func (x database) note(j job, text string) error {
 	// The directory belongs to the server's user, who must not make root write through a link or wait
 	// on a FIFO.
-	f, err := os.OpenFile(x.log(j), os.O_WRONLY|os.O_APPEND|syscall.O_NOFOLLOW|syscall.O_NONBLOCK, 0)
+	f, err := os.OpenFile(x.logFile(j), os.O_WRONLY|os.O_APPEND|syscall.O_NOFOLLOW|syscall.O_NONBLOCK, 0)
 	if err != nil {
 		return fmt.Errorf("write to the server's log: %w", err)
 	}

@@ -173,29 +173,3 @@ func (y layout) refuseNewBinlog(ctx context.Context, binlogs []string, named boo
 	}
 	return nil
 }
-
-// relinkBinlog rewrites the index $2 in the data directory $1. An entry with an absolute path becomes
-// the file of that name in the data directory, unless that path exists on the same filesystem.
-const relinkBinlog = `set -eu
-cd "$1"
-grep -qs ^/ "$2" || exit 0
-umask 007
-device=$(stat -c %d .)
-while IFS= read -r file; do
-	case $file in
-	/*) [ ! -f "${file##*/}" ] || [ "$(stat -L -c %d -- "$file" 2>/dev/null)" = "$device" ] || file=./${file##*/} ;;
-	esac
-	printf '%s\n' "$file"
-done <"$2" >"$2.blockhouse-new"
-sync "$2.blockhouse-new"
-mv "$2.blockhouse-new" "$2"
-sync .`
-
-// relinkImportedBinlog makes the index of an imported binary log name the copied files instead of
-// those on the old server.
-func (l *launch) relinkImportedBinlog(ctx context.Context, name string) error {
-	if !l.importing() || name == "" {
-		return nil
-	}
-	return l.runAsUser(ctx, "update the index of the binary log", relinkBinlog, l.Params["datadir"], "./"+name+".index")
-}

@@ -354,21 +354,6 @@ func TestTheRecordedBinlogContinues(t *testing.T) {
 	}
 }
 
-func TestAnImportedIndexNamesTheCopiedLogs(t *testing.T) {
-	t.Parallel()
-	dir, local := t.TempDir(), otherFilesystem(t)
-	out, err := shell(t, dir, `mkdir data logs; touch data/bin.2 data/bin.3 data/bin.4 data/bin.5 logs/bin.4 "$1/bin.3"
-printf '%s\n' /gone/bin.1 /gone/bin.2 "$1/bin.3" "$2/logs/bin.4" ./bin.5 >data/bin.index`, local, dir)
-	if err != nil {
-		t.Fatalf("%v: %s", err, out)
-	}
-	out, err = shell(t, dir, relinkBinlog, dir+"/data", "./bin.index")
-	got, _ := os.ReadFile(dir + "/data/bin.index")
-	if want := "/gone/bin.1\n./bin.2\n./bin.3\n" + dir + "/logs/bin.4\n./bin.5\n"; err != nil || string(got) != want {
-		t.Errorf("got %q, want %q: %v: %s", got, want, err, out)
-	}
-}
-
 // slowShutdown is a Holder whose server writes during the first waits for its exit, and never exits.
 type slowShutdown struct {
 	Holder
@@ -398,7 +383,7 @@ func TestAShutdownThatMakesProgressIsNotKilled(t *testing.T) {
 	for timeout, refusal := range map[time.Duration]string{0: "", 20 * time.Minute: "within 20m0s"} {
 		j := job{placed: placed{Resource: &service.Resource{Params: map[string]string{"socket": dir + "/s.sock"},
 			Timeouts: service.Timeouts{Stop: timeout}}}, supervisor: &slowShutdown{busy: 5}}
-		if err := mariadb.stop(t.Context(), nil, j); !mentions(err, refusal) {
+		if err := mariadb.stop(t.Context(), &Machine{}, j); !mentions(err, refusal) {
 			t.Errorf("stop timeout %v: %v", timeout, err)
 		}
 	}
@@ -410,7 +395,7 @@ func TestAShutdownOnAFullFilesystemIsShort(t *testing.T) {
 	for space, want := range map[string]string{"4096 100000 5000 0 0 0": "within 1m0s", "4096 100000 55000 50000 0 0": "within 15m0s"} {
 		j := job{placed: placed{Resource: &service.Resource{Params: map[string]string{"socket": t.TempDir() + "/s.sock"}}},
 			supervisor: &slowShutdown{busy: 5, space: space}}
-		if err := mariadb.stop(t.Context(), nil, j); !mentions(err, want) {
+		if err := mariadb.stop(t.Context(), &Machine{}, j); !mentions(err, want) {
 			t.Errorf("with the space %s: %v", space, err)
 		}
 	}

@@ -44,7 +44,8 @@ func TestDatabases(t *testing.T) {
 
 func serves(t *testing.T, x database, programs string) {
 	s := &realServer{rig: newRig(t), kind: x, local: otherFilesystem(t)}
-	s.Path = programs
+	s.Path, s.RotatesLogs = programs, func() bool { return true }
+	t.Cleanup(s.Close)
 	if err := os.Chmod(s.dir, 0o755); err != nil { // The server runs as another user.
 		t.Fatal(err)
 	}
@@ -59,13 +60,15 @@ func serves(t *testing.T, x database, programs string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, path := range []string{x.log(s.job), x.log(s.job) + ".1", "/tmp/" + l.tmpdirName()} {
+	rotated := strings.TrimSuffix(x.log(s.job), ".log") + rotatedExtension
+	for _, path := range []string{x.log(s.job), rotated, rotated + ".1", "/tmp/" + l.tmpdirName()} {
 		claim(t, path)
 	}
 
 	s.failedInitialization()
 	s.unsafeConfigurationFile()
 	s.secretOption()
+	s.comparedStandby()
 	s.quietCheck()
 	s.removedTmpdir()
 	s.reportedConditions()
@@ -246,7 +249,10 @@ func (s *realServer) quietCheck() {
 }
 
 func (s *realServer) rotatedLog() {
-	log := s.kind.log(s.job)
+	log := s.kind.logFile(s.job)
+	if !strings.HasSuffix(log, rotatedExtension) {
+		s.t.Errorf("Debian's logrotate rule covers %s", log)
+	}
 	if out, err := shell(s.t, s.dir, `mv "$1" "$1.1" && install -o mysql -m 640 /dev/null "$1"`, log); err != nil {
 		s.t.Fatalf("%v: %s", err, out)
 	}
@@ -296,6 +302,9 @@ func (s *realServer) busyServer() {
 		}
 	}
 	s.degraded("too many connections", "all connections are in use")
+	if err := s.kind.commit(s.t.Context(), s.Machine, s.job, commitTime); err != nil {
+		s.t.Errorf("the check has not kept its connection: %v", err)
+	}
 	for _, disconnect := range sessions {
 		disconnect()
 	}
@@ -305,6 +314,8 @@ func (s *realServer) busyServer() {
 		return err == nil
 	})
 
+	s.sql("KILL " + s.sql("SELECT MIN(id) FROM information_schema.processlist WHERE user = '"+checkAccount+"'"))
+	s.commits("killed connection")
 	s.sql("DROP USER " + checkAccount + "@localhost")
 	s.commits("dropped account")
 	s.setRootPassword()
@@ -326,7 +337,7 @@ func (s *realServer) hungServer() {
 		s.t.Fatal(err)
 	}
 	testwait.Until(s.t, "the check detects the hang", time.Minute, func() bool {
-		return errors.Is(s.kind.commit(s.t.Context(), s.job, 100*time.Millisecond), errHung)
+		return errors.Is(s.kind.commit(s.t.Context(), s.Machine, s.job, 100*time.Millisecond), errHung)
 	})
 	if err := syscall.Kill(pid, syscall.SIGKILL); err != nil {
 		s.t.Fatal(err)

@@ -18,11 +18,11 @@ import (
 const progressBytes = 1 << 20
 
 func (x database) stop(ctx context.Context, m *Machine, j job) error {
-	err := x.quit(ctx, j, loginTime, quitTime, hungQuitTime)
+	err := x.quit(ctx, m, j, loginTime, quitTime, hungQuitTime)
 	if err == nil {
 		x.renewGeneration(ctx, m, j)
 	}
-	_ = os.Remove(x.runFile(j, innodbDirsFile)) // The file is usually missing.
+	_, _ = os.Remove(x.runFile(j, innodbDirsFile)), os.Remove(x.runFile(j, setupFile)) // The files may be missing.
 	return err
 }
 
@@ -30,16 +30,17 @@ func (x database) stop(ctx context.Context, m *Machine, j job) error {
 // the server has made no progress for the duration limit.
 //
 // If the server does not complete a health check within checkLimit, it may be without progress only
-// for hungLimit. Unless the resource has a stop timeout, that also applies to a server without a free
-// connection, because the clients of a hung server use up its connections. It applies to a server with
+// for hungLimit. Unless the resource has a stop timeout, that also applies to a server that has no connection
+// for the check, because the clients of a hung server use up its connections. It applies to a server with
 // a full filesystem too, whose shutdown waits for the space that only the next start releases.
-func (x database) quit(ctx context.Context, j job, checkLimit, limit, hungLimit time.Duration) error {
+func (x database) quit(ctx context.Context, m *Machine, j job, checkLimit, limit, hungLimit time.Duration) error {
 	limit, total := j.timeout("stop", limit), j.timeout("stop", service.MaxTimeout)
-	err := x.commit(ctx, j, checkLimit)
+	err := x.commit(ctx, m, j, checkLimit)
+	x.disconnect(m, j)
 	if errors.Is(err, errHung) || j.Timeouts.Stop == 0 && (errorNumber(err) == tooManyConnections || j.hasFullFilesystem(ctx)) {
 		limit = min(limit, hungLimit)
 	}
-	pid, wait := atoi(strings.TrimSpace(readRunFile(x.runFile(j, ".pid")))), j.supervisor.Quit
+	pid, wait := x.pid(j), j.supervisor.Quit
 	for waited := time.Duration(0); ; wait = j.supervisor.Await {
 		before, step := transferred(pid), min(limit, total-waited)
 		bounded, cancel := context.WithTimeout(ctx, step+supervisorSlack)
@@ -53,6 +54,9 @@ func (x database) quit(ctx context.Context, j job, checkLimit, limit, hungLimit 
 		}
 	}
 }
+
+// pid returns the process ID from the server's pid file, or 0.
+func (x database) pid(j job) int { return atoi(strings.TrimSpace(readRunFile(x.runFile(j, ".pid")))) }
 
 // transferred returns a number that grows with the bytes that a process reads and writes, or 0 if
 // it is unknown.

@@ -145,25 +145,6 @@ func TestServerBinaryMatchesTheType(t *testing.T) {
 	}
 }
 
-// If an AppArmor profile keeps MySQL from the service's directory, the failure explains what to add
-// to the profile.
-func TestAppArmorHint(t *testing.T) {
-	t.Parallel()
-	profile := filepath.Join(t.TempDir(), "usr.sbin.mysqld")
-	denied := errors.New("mkdir: Permission denied")
-	if err := withAppArmorHint(denied, profile, "/srv/db"); !errors.Is(err, denied) || err.Error() != denied.Error() {
-		t.Errorf("no profile is there: %v", err)
-	}
-	if err := os.WriteFile(profile, nil, 0o600); err != nil {
-		t.Fatal(err)
-	}
-	err := withAppArmorHint(denied, profile, "/srv/db")
-	if !errors.Is(err, denied) || !strings.Contains(err.Error(), "/srv/db/** rwk") ||
-		!strings.Contains(err.Error(), "local/usr.sbin.mysqld") {
-		t.Error(err)
-	}
-}
-
 func TestExitReasonFromTheLog(t *testing.T) {
 	t.Parallel()
 	log := filepath.Join(t.TempDir(), "log")
@@ -195,7 +176,7 @@ func TestShutdownOfAHungServer(t *testing.T) {
 	defer silent.Close()
 	j := job{placed: placed{Resource: &service.Resource{Name: "sql", Params: map[string]string{"socket": socket}}},
 		supervisor: stubborn{}}
-	if err := mariadb.quit(t.Context(), j, 50*time.Millisecond, quitTime, hungQuitTime); err == nil ||
+	if err := mariadb.quit(t.Context(), r.Machine, j, 50*time.Millisecond, quitTime, hungQuitTime); err == nil ||
 		!strings.Contains(err.Error(), "within 1m0s") {
 		t.Errorf("hung server: %v", err)
 	}
@@ -227,7 +208,7 @@ func TestServerWithoutAFreeConnection(t *testing.T) {
 	}()
 	j := job{placed: placed{Resource: &service.Resource{Name: "sql", Params: map[string]string{"socket": socket}}},
 		supervisor: stubborn{}}
-	if err := mariadb.commit(t.Context(), j, commitTime); fatal(err) || !mariadb.answers(t.Context(), j) {
+	if err := mariadb.commit(t.Context(), r.Machine, j, commitTime); fatal(err) || !mariadb.answers(t.Context(), j) {
 		t.Errorf("the server counts as failed: %v", err)
 	}
 	if err := mariadb.stop(t.Context(), r.Machine, j); err == nil || !strings.Contains(err.Error(), "within 1m0s") {

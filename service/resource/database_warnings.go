@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"database/sql"
+	"fmt"
 	"maps"
 	"path/filepath"
 	"regexp"
@@ -50,6 +51,7 @@ func (x database) inspect(ctx context.Context, m *Machine, j job) {
 		i.checkDurability()
 		i.checkAccounts(bounded)
 		i.checkFiles(bounded, isReplica)
+		x.saveSetup(ctx, m, j, i.changedSettings(bounded))
 		return nil
 	})
 	if m.databaseRecord(j) == (service.Database{}) {
@@ -96,7 +98,8 @@ var readOnlySettings = []string{"super-read-only", "read-only", "transaction-rea
 
 func (i *inspection) readValues(ctx context.Context) {
 	names := append([]string{"version", "log-bin", "max-connections", "skip-name-resolve", "relay-log-basename",
-		"log-bin-basename", "threads-connected", "innodb-redo-log-enabled", tmpdirSetting}, readOnlySettings...)
+		"log-bin-basename", "threads-connected", "innodb-redo-log-enabled", "gtid-mode", "relay-log-recovery",
+		tmpdirSetting}, readOnlySettings...)
 	for _, f := range flushSettings {
 		names = append(names, f.name)
 	}
@@ -125,8 +128,32 @@ func (i *inspection) checkReplication(ctx context.Context) (isReplica bool) {
 		case slices.Contains(threads, "No") && !strings.HasPrefix(row["channel_name"], "group_replication_"):
 			i.degrade("replication from %s is stopped: run START REPLICA, or RESET REPLICA ALL to remove it", source)
 		}
+		if remedy := i.replayRemedy(row); remedy != "" {
+			i.degrade("replication from %s uses no GTIDs, so a failover can apply transactions twice: %s", source, remedy)
+		}
 	}
 	return len(channels) > 0
+}
+
+// plainName matches the name of a channel that needs no escaping in a statement.
+var plainName = regexp.MustCompile(`^[\w .-]*$`)
+
+// replayRemedy returns how to make a channel safe whose position is not durable, or "" for a safe channel.
+func (i *inspection) replayRemedy(channel map[string]string) string {
+	name := channel["connection_name"]
+	if !plainName.MatchString(name) {
+		name = "NAME"
+	}
+	if name != "" {
+		name = " '" + name + "'"
+	}
+	switch {
+	case channel["using_gtid"] == "No":
+		return fmt.Sprintf("run STOP REPLICA%s; CHANGE MASTER%[1]s TO master_use_gtid=slave_pos; START REPLICA%[1]s", name)
+	case channel["auto_position"] == "0" && i.values["gtid-mode"] != "ON" && !i.enabled("relay-log-recovery"):
+		return "run " + advice.Run("service edit %s --mysql=relay_log_recovery=ON", i.service)
+	}
+	return ""
 }
 
 // atoi returns 0 for text that is not a number.

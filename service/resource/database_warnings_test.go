@@ -43,6 +43,8 @@ func (s *realServer) reportedConditions() {
 				"DROP TABLE d.far"},
 			condition{"CHANGE MASTER TO master_host = '127.0.0.1', master_port = 1; SET GLOBAL server_id = 7; START SLAVE; DO SLEEP(1)",
 				"replication from 127.0.0.1 has error", "STOP SLAVE; RESET SLAVE ALL"},
+			condition{"CHANGE MASTER 'a' TO master_host = '127.0.0.1', master_log_file = 'bin.1', master_use_gtid = no",
+				"CHANGE MASTER 'a' TO master_use_gtid=slave_pos", "RESET SLAVE 'a' ALL"},
 			condition{"CHANGE MASTER TO master_host = '127.0.0.1', master_port = 1", "replication from 127.0.0.1 is stopped",
 				"RESET SLAVE ALL"})
 	} else {

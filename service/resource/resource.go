@@ -82,11 +82,20 @@ type Machine struct {
 	// Databases is nil if this node records nothing about databases outside their data directories.
 	Databases Databases
 
+	// Owns reports whether this node has its lease, owns a service and manages it. A check then takes a missing
+	// address of the service again. Owns may be nil.
+	Owns func(service string) bool
+
+	// RotatesLogs reports whether the error logs of databases may get the names that Blockhouse's logrotate rule
+	// covers. Release 0.4.0 cannot start a server afterward. RotatesLogs may be nil.
+	RotatesLogs func() bool
+
 	// Log receives the events that an administrator may need to know of. It may be nil.
 	Log func(event string, fields ...zap.Field)
 
 	metadata    sync.Map // by agent: the tail of its metadata
 	servers     sync.Map // by path: the installedServer that was last seen
+	connections sync.Map // by socket: the connection of a database's checks
 	tablespaces sync.Map // by socket: the last tablespaceList of a database
 }
 

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"os"
 	"regexp"
 	"slices"
@@ -137,10 +136,7 @@ func loadPlugins(help string) (args []string) {
 // followed by the arguments in more.
 func (m *Machine) helpText(ctx context.Context, j job, keep func(value string) bool,
 	more ...string) (out string, exit int, err error) {
-	r := *j.Resource
-	r.Params, j.Resource = maps.Clone(r.Params), &r
-	maps.DeleteFunc(r.Params, func(name, value string) bool { return name != "datadir" && name != "user" && !keep(value) })
-	l, err := mariadb.newLaunch(m, j, nil)
+	l, err := mariadb.newLaunch(m, j.withOptions(keep), nil)
 	if err != nil {
 		return "", 0, err
 	}

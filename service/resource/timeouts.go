@@ -28,7 +28,8 @@ func (r placed) timeout(action string, fallback time.Duration) time.Duration {
 // that runs an agent knows the timeout in its metadata.
 const longestDefaultStop = 15 * time.Minute
 
-// StopTime returns the maximum time to wait for a service to stop.
+// StopTime returns how long to wait for a service whose node may be lost. A database that makes progress can take
+// longer to stop.
 func StopTime(s *service.Spec) (sum time.Duration) {
 	for _, r := range ordered(s.Resources, "") {
 		fallback := longestDefaultStop
@@ -38,4 +39,12 @@ func StopTime(s *service.Spec) (sum time.Duration) {
 		sum += r.timeout("stop", fallback)
 	}
 	return sum
+}
+
+// LongestStop returns the longest stop timeout that is configured for a resource of a service, or 0.
+func LongestStop(s *service.Spec) (longest time.Duration) {
+	for _, r := range ordered(s.Resources, "") {
+		longest = max(longest, r.Timeouts.Stop)
+	}
+	return longest
 }

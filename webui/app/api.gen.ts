@@ -2547,6 +2547,7 @@ export type ProblemCode =
   | "node.no-power-fence"
   | "service.no-failover"
   | "service.standby-not-ready"
+  | "service.standby-differs"
   | "service.edit-reverted"
   | "service.unsafe-option"
   | "service.resource-conflict"
@@ -3421,6 +3422,8 @@ export interface ServiceChange {
   /** node to move to, without a placement constraint */
   to?: string;
   restart?: boolean;
+  /** move the service even if the node is not ready for it */
+  force?: boolean;
 }
 
 /** ServiceDatabase is what the cluster has recorded about a database resource. */

@@ -3,6 +3,7 @@ package services
 import (
 	"context"
 	"maps"
+	"strings"
 	"sync"
 	"time"
 
@@ -17,11 +18,13 @@ const (
 	// found a problem, unreadyInterval applies, so that a repair soon takes effect.
 	readyInterval   = time.Minute
 	unreadyInterval = 5 * time.Second
+	// differentInterval applies to a standby that only differs from the running server, which may be intended.
+	differentInterval = 20 * time.Second
 	// readinessLife is how long a result is reported if the next check does not finish.
 	readinessLife = 2 * time.Minute
 )
 
-// unready is a node's report that it could not start a service.
+// unready is a node's report that it could not start a service, or that it differs from the running server.
 type unready struct {
 	// Version is the version of the service that the node has checked.
 	Version uint64 `json:"version"`
@@ -31,6 +34,8 @@ type unready struct {
 // readinessResult is the result of a readiness check. Why is empty if the node is ready.
 type readinessResult struct {
 	unready
+	differs   string // differs describes the harmless differences from the running servers.
+	run       uint64 // run is the ownership with which the node was compared.
 	at        env.Boot
 	databases map[string]service.Database // the records that the check has used
 }
@@ -55,7 +60,8 @@ func (r *readiness) nextDue(st *service.State, node string, now env.Boot) (due *
 	defer r.mu.Unlock()
 	maps.DeleteFunc(r.results, func(name string, result readinessResult) bool {
 		x := st.Services[name]
-		return x == nil || !isStandby(x, node) || x.Version != result.Version || !maps.Equal(x.Databases, result.databases)
+		return x == nil || !isStandby(x, node) || x.Version != result.Version || !maps.Equal(x.Databases, result.databases) ||
+			x.Owner != nil && x.Owner.Seq != result.run && len(x.Databases) > 0 && runsSteadily(x)
 	})
 	for _, x := range st.List() {
 		if o := x.Owner; o != nil && o.Node == node && o.Phase == service.Starting && o.Stop == "" {
@@ -65,6 +71,8 @@ func (r *readiness) nextDue(st *service.State, node string, now env.Boot) (due *
 		interval := readyInterval
 		if last.Why != "" {
 			interval = unreadyInterval
+		} else if last.differs != "" {
+			interval = differentInterval
 		}
 		if isStandby(x, node) && runsSteadily(x) && (!known || now.Sub(last.at) >= interval) &&
 			(due == nil || last.at < r.results[due.Name].at) {
@@ -74,13 +82,17 @@ func (r *readiness) nextDue(st *service.State, node string, now env.Boot) (due *
 	return due
 }
 
-func (r *readiness) record(x *service.Service, err error, now env.Boot) {
+func (r *readiness) record(x *service.Service, err error, now env.Boot, differences ...string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.results == nil {
 		r.results = map[string]readinessResult{}
 	}
-	result := readinessResult{unready{Version: x.Version}, now, x.Databases}
+	result := readinessResult{unready: unready{Version: x.Version}, at: now, databases: x.Databases,
+		differs: service.Short(strings.Join(differences, "; "))}
+	if x.Owner != nil {
+		result.run = x.Owner.Seq
+	}
 	if err != nil {
 		result.Why = service.Short(err.Error())
 	}
@@ -100,11 +112,41 @@ func (r *readiness) report(now env.Boot) map[string]unready {
 	return out
 }
 
+// differences returns the recent results that have found a harmless difference.
+func (r *readiness) differences(now env.Boot) map[string]unready {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	out := map[string]unready{}
+	for name, result := range r.results {
+		if result.differs != "" && now.Sub(result.at) < readinessLife {
+			out[name] = unready{result.Version, result.differs}
+		}
+	}
+	return out
+}
+
+// checkStandby checks whether this node could start a service, compares the node with the service's running
+// servers, and records the result. It returns why the service must not move here.
+func (s *services) checkStandby(ctx context.Context, x *service.Service) error {
+	m := resource.Here()
+	m.DiskLacks, m.DiskSetup = hostdisk.Lacks, hostdisk.CheckSetup
+	var differences []string
+	spec, err := s.Keys.OpenService(ctx, &x.Spec)
+	if err == nil {
+		err = m.Ready(ctx, &spec, x.Databases)
+	}
+	if err == nil {
+		differences, err = m.Compare(ctx, &spec, s.runningSetups(ctx, x))
+	}
+	if ctx.Err() == nil {
+		s.readiness.record(x, err, s.Clock.Now(), differences...)
+	}
+	return err
+}
+
 // checkReadiness regularly checks whether this node could start the services that run elsewhere. It
 // runs one check at a time.
 func (s *services) checkReadiness(ctx context.Context) {
-	m := resource.Here()
-	m.DiskLacks, m.DiskSetup = hostdisk.Lacks, hostdisk.CheckSetup
 	for pause := time.Second; s.Config.Roles.Host && s.Clock.Sleep(ctx, pause) == nil; {
 		pause = time.Second
 		if !s.CaughtUp() {
@@ -114,11 +156,7 @@ func (s *services) checkReadiness(ctx context.Context) {
 		if x == nil {
 			continue
 		}
-		spec, err := s.Keys.OpenService(ctx, &x.Spec)
-		if err == nil {
-			err = m.Ready(ctx, &spec, x.Databases)
-		}
-		s.readiness.record(x, err, s.Clock.Now())
+		_ = s.checkStandby(ctx, x) // the node reports the result with its lease
 		pause = planInterval
 	}
 }

@@ -27,6 +27,8 @@ func (s *services) routes(mux *httpapi.Router) {
 	httpapi.Change(mux, api.RouteCheckService, s.check)
 	httpapi.Direct(mux, routeNeeds, s.listNeeds)
 	httpapi.Direct(mux, routeProbe, s.probeHere)
+	httpapi.Direct(mux, routeSetups, s.setupsHere)
+	httpapi.Direct(mux, routeStandby, s.standbyHere)
 	httpapi.Change(mux, api.RouteEditService, s.edit)
 	httpapi.Change(mux, api.RouteChangeService, s.change)
 	httpapi.Change(mux, api.RouteRemoveService, s.remove)
@@ -197,7 +199,12 @@ func refuseIneffective(c plan.Cluster, name string, q api.ServiceChange) error {
 func (s *services) change(ctx context.Context, _ api.Principal, req api.Named[api.ServiceChange]) (api.Service, error) {
 	name := req.Name
 	q := req.Body
-	if err := refuseIneffective(s.cluster(), name, q); err != nil {
+	c := s.cluster()
+	err := refuseIneffective(c, name, q)
+	if err == nil && q.To != "" && !q.Force {
+		err = s.refuseUnready(ctx, c, name, q.To)
+	}
+	if err != nil {
 		return api.Service{}, err
 	}
 	w := service.Wish{Name: name, Disabled: q.Disabled, Frozen: q.Frozen}

@@ -34,10 +34,11 @@ type services struct {
 	waits map[owner]env.Boot
 	term  uint64 // the Raft term to which waits belongs
 
-	outages   outages
-	rechecks  rechecks
-	readiness readiness
-	holds     sync.Map // a *serviceHold for each service of which this node has held the writes
+	outages    outages
+	rechecks   rechecks
+	readiness  readiness
+	moveChecks moveChecks
+	holds      sync.Map // a *serviceHold for each service of which this node has held the writes
 
 	placing sync.RWMutex // read-locked to place a service, write-locked to lock all services
 
@@ -68,6 +69,8 @@ type nodeReport struct {
 	Strays map[string]string `json:"strays,omitempty"`
 	// Unready has the services that the node expects it could not start.
 	Unready map[string]unready `json:"unready,omitempty"`
+	// Different has the services from whose running servers the node differs (clusterformat.StandbyComparison).
+	Different map[string]unready `json:"different,omitempty"`
 	// Volumes has plan.Cluster.VolumesBelow for the services that the node owns.
 	Volumes map[string][]string `json:"volumes,omitempty"`
 	ipc.ServiceWarnings
@@ -161,8 +164,10 @@ func (s *services) advance(ctx context.Context) {
 				NextSeq: c.Services.Last + 1}
 			starts.Go(func() { s.place(ctx, x.String(), p) })
 		case plan.Stop:
-			s.apply(ctx, x.String(),
-				service.Stop{Name: x.Service, Seq: x.Seq, Why: service.Short(x.Why), To: x.To, Disable: x.Disable})
+			if s.mayMove(c, x) {
+				s.apply(ctx, x.String(),
+					service.Stop{Name: x.Service, Seq: x.Seq, Why: service.Short(x.Why), To: x.To, Disable: x.Disable})
+			}
 		case plan.Fence:
 			if rec, known := s.Record(x.Node); known && rec.Active() {
 				if _, err := s.Lead.Evict(ctx, localnode.MemberOf(&rec), x.Why); err != nil && ctx.Err() == nil {

@@ -99,6 +99,12 @@ func (s *services) warnings(c plan.Cluster) map[string][]warning {
 			out[name] = append(out[name], warning{api.ProblemServiceDegraded, "on " + n.Name + ", " + text,
 				"check the log of that node", "journalctl -u clusterd, on " + n.Name})
 		}
+		for name, result := range w.Different {
+			if x := c.Services.Services[name]; x != nil && x.Version == result.Version && isStandby(x, n.Name) {
+				out[name] = append(out[name], warning{api.ProblemServiceStandbyDiffers, "on the standby " + n.Name + ", " + result.Why,
+					"make the nodes equal, or give the setting to the service", advice.Run("service edit %s --help", name)})
+			}
+		}
 		for name, resources := range w.Strays {
 			out[name] = append(out[name], warning{api.ProblemServiceUnmanaged,
 				resources + " is running on " + n.Name + " outside the cluster's control",
@@ -115,8 +121,8 @@ func warningProblems(st *service.State, warnings map[string][]warning) (out []ap
 	for _, name := range slices.Sorted(maps.Keys(st.Services)) {
 		for _, w := range warnings[name] {
 			severity := api.HealthDegraded
-			if w.code == api.ProblemServiceStandbyNotReady && st.Services[name].With == "" {
-				severity = api.HealthOK // another node can take the service
+			if w.code == api.ProblemServiceStandbyDiffers || w.code == api.ProblemServiceStandbyNotReady && st.Services[name].With == "" {
+				severity = api.HealthOK // a failover still works
 			}
 			out = append(out, api.Problem{Severity: severity, Code: w.code, Kind: "service", Name: name,
 				What:  "service " + name + " needs attention",
@@ -138,11 +144,11 @@ func (s *services) report() any {
 		w.Strays = *strays
 	}
 	w.Pausable = s.Config.Roles.Host && !s.Config.Fence.AssumeNoPause && isVirtual()
-	w.Unready = s.readiness.report(s.Clock.Now())
+	w.Unready, w.Different = s.readiness.report(s.Clock.Now()), s.readiness.differences(s.Clock.Now())
 	if volumes := s.volumesBelow.Load(); volumes != nil {
 		w.Volumes = *volumes
 	}
-	entries := len(w.Warnings) + len(w.Strays) + len(w.Unready) + len(w.Volumes) + len(w.FailedAttempts)
+	entries := len(w.Warnings) + len(w.Strays) + len(w.Unready) + len(w.Different) + len(w.Volumes) + len(w.FailedAttempts)
 	if w.Leaves || w.Pausable || entries > 0 {
 		return w
 	}

@@ -27,6 +27,10 @@ const slowCheck = 20 * time.Second
 // recheckInterval is the longest pause between two checks of a failed service.
 const recheckInterval = 5 * time.Second
 
+// addressInterval is how often the runner looks for missing addresses. Such an address makes a check due, which
+// takes it again.
+const addressInterval = time.Second
+
 // check starts the checks that are due, and reports those that take long or find a degraded
 // resource. A failed service is checked too, because its recovery may have to wait for a volume or
 // for an operator, and must not then act on a failure that has passed.
@@ -37,6 +41,10 @@ func (r *runner) check(ctx context.Context, v reconcile.View) {
 			warnings[name] = lockedWarning
 		}
 	}
+	watchAddresses := now.Sub(r.addressesChecked) >= addressInterval
+	if watchAddresses {
+		r.addressesChecked = now
+	}
 	for name, l := range r.local {
 		s, x := v.Services[name], r.busy[name]
 		frozen, spec := s != nil && s.Frozen, &l.Spec
@@ -46,6 +54,9 @@ func (r *runner) check(ctx context.Context, v reconcile.View) {
 		interval := resource.IntervalOf(spec)
 		if l.Phase == service.Failed {
 			interval = min(interval, recheckInterval)
+		}
+		if watchAddresses && l.Phase == service.Started && x == nil && !frozen && r.m.LacksAddress(&l.Spec) {
+			interval = 0
 		}
 		switch {
 		case x != nil && x.do == check:

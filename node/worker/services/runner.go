@@ -22,6 +22,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/config"
 	"github.com/blockhouse-san/blockhouse/dlm/dlmc"
 	"github.com/blockhouse-san/blockhouse/hostdisk"
+	"github.com/blockhouse-san/blockhouse/internal/clusterformat"
 	"github.com/blockhouse-san/blockhouse/internal/env"
 	"github.com/blockhouse-san/blockhouse/internal/leasefile"
 	"github.com/blockhouse-san/blockhouse/internal/nashost"
@@ -97,7 +98,9 @@ func runWith(ctx context.Context, runDir string, m *resource.Machine, holder fun
 	w.detail.Filesystems = map[string][]ipc.FilesystemSpace{}
 	w.detail.FailedAttempts = map[string]int{}
 	return ipc.Run(ctx, runDir, ipc.Services, ipc.WorkerListen{}, w, func(ctx context.Context, srv *ipc.Server) error {
-		m.Databases = databases{w, srv}
+		m.Databases, m.Owns = databases{w, srv}, w.owns
+		m.RotatesLogs = func() bool { return w.latest().Format >= clusterformat.RotatedLogs }
+		defer m.Close()
 		r := &runner{w: w, srv: srv, dir: dir, boot: boot, local: mem, m: m, supervisorCommand: holder, log: log,
 			busy: map[string]*work{}, reporting: map[string]bool{}, lastCheck: map[string]env.Boot{},
 			stopAsked: map[string]env.Boot{}, toResume: map[string]*service.Spec{}, unrun: map[string][]string{},
@@ -212,6 +215,13 @@ func (w *worker) view() (reconcile.View, seal.Key, error) {
 	return v, w.state.SealingKey, nil
 }
 
+// owns implements resource.Machine.Owns.
+func (w *worker) owns(name string) bool {
+	v, _, _ := w.view() // the runner exits if the state cannot be read
+	s := v.Services[name]
+	return v.Leased && s != nil && !s.Frozen && s.Owner != nil && s.Owner.Node == v.Node && s.Owner.Incarnation == v.Incarnation
+}
+
 // runner executes the steps that service/reconcile returns.
 type runner struct {
 	w                 *worker
@@ -227,6 +237,8 @@ type runner struct {
 	busy      map[string]*work    // by service
 	reporting map[string]bool     // services with a report in flight
 	lastCheck map[string]env.Boot // when each service was last checked
+	// addressesChecked is when the runner last looked for missing addresses.
+	addressesChecked env.Boot
 	// stopAsked is the time at which each service began to wait for its dependents to stop.
 	stopAsked map[string]env.Boot
 	// toResume has, by service, the resources that an edit has yet to start. A new worker does not
@@ -346,6 +358,7 @@ func (r *runner) step(ctx context.Context) (left bool, err error) {
 			x.cancel() // the stop or kill begins once this work has been aborted
 		}
 	}
+	r.markHungStops()
 	if err := r.save(); err != nil {
 		return false, err
 	}

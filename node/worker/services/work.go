@@ -46,7 +46,9 @@ type work struct {
 	// unrun names the resources whose start never ran, so that they cannot have left anything.
 	unrun  []string
 	cancel context.CancelFunc
-	next   *reconcile.Local // the local state after the work; nil if unchanged
+	// progress follows a stop. It is nil for other work.
+	progress *stopProgress
+	next     *reconcile.Local // the local state after the work; nil if unchanged
 }
 
 // begin prepares the work for a step and updates the local state.
@@ -86,6 +88,10 @@ func (r *runner) begin(v reconcile.View, s reconcile.Step) *work {
 func (r *runner) do(ctx context.Context, x *work) {
 	wctx, cancel := context.WithCancel(ctx)
 	x.cancel, x.began = cancel, r.w.clock.Now()
+	if x.do == reconcile.Stop {
+		x.progress = newStopProgress(r.w.clock, &x.l.Spec)
+		wctx = context.WithValue(wctx, progressKey{}, x.progress)
+	}
 	r.busy[x.name] = x
 	r.wg.Go(func() {
 		defer cancel()
@@ -234,6 +240,7 @@ func (r *runner) logged(h supervisor.Holder, spec *service.Spec) loggingSupervis
 // Run implements resource.Holder. It does not log the arguments, which may contain secrets.
 func (h loggingSupervisor) Run(ctx context.Context, timeout time.Duration, env []string,
 	args ...string) (supervisor.Result, error) {
+	defer expectWait(ctx, timeout)()
 	res, err := h.Holder.Run(ctx, timeout, env, args...)
 	if text := strings.TrimSpace(h.masker.Mask(res.Output)); text != "" && args[len(args)-1] != "meta-data" {
 		h.log.Info("output of a resource action", zap.String("program", args[0]), zap.Int("exit", res.Exit),
@@ -279,7 +286,7 @@ func (r *runner) retryStop(ctx context.Context, h supervisor.Holder, l *reconcil
 		}
 		return l.Ended(f)
 	}
-	remains := r.m.RemainsBut(ctx, h, &l.Spec, f == nil, unrun)
+	remains := r.m.RemainsBut(ctx, r.logged(h, &l.Spec), &l.Spec, f == nil, unrun)
 	next := r.end(ctx, h, l, f, false)
 	if remains != nil && next != nil {
 		return l.Left(remains)
