@@ -57,7 +57,7 @@ func killReason(kernelLog string, pid int) string {
 	if strings.Contains(kernelLog, fmt.Sprintf("Killed process %d (", pid)) {
 		return "the kernel's OOM killer has killed it: lower innodb_buffer_pool_size or max_connections, or add memory"
 	}
-	return "another process has killed it with SIGKILL"
+	return "it was killed with SIGKILL; if the kernel did that for lack of memory, dmesg has the details"
 }
 
 // note appends a warning to the server's log, where an administrator looks for the reason of a

@@ -11,7 +11,6 @@ import (
 	"path/filepath"
 	"regexp"
 	"slices"
-	"strconv"
 	"strings"
 	"syscall"
 
@@ -35,6 +34,9 @@ type ServerSetup struct {
 	Files map[string]string `json:"files,omitempty"`
 	// AppArmor is a digest of the rules that the kernel enforces for the server, or "".
 	AppArmor string `json:"apparmor,omitempty"`
+
+	// partial is set on a standby that cannot see all files of the server, because the service provides some of them.
+	partial bool
 }
 
 // setupFile is the extension of the file next to the socket that has the ServerSetup of a running server.
@@ -44,7 +46,7 @@ const setupFile = ".setup"
 const maxSetupFile = 1 << 20
 
 // writtenFile matches the settings that name a file which the server writes.
-var writtenFile = regexp.MustCompile(`(^|-)(log|pid|socket|info|tmpdir)(-|$)|^innodb-|^aria-`)
+var writtenFile = regexp.MustCompile(`(^|-)(audit|log|pid|socket|info|tmpdir)(-|$)|^innodb-|^aria-`)
 
 // readSetup returns the setup with which a server would run on this node. It leaves out the options whose files
 // are on the service's filesystems, because a standby cannot see those.
@@ -74,17 +76,35 @@ func (x database) readSetup(ctx context.Context, m *Machine, j job) (setup Serve
 		return setup, fmt.Errorf("%s has not printed its settings", l.program)
 	}
 	for name, value := range setup.Values {
-		if filepath.IsAbs(value) && visible(value) && !writtenFile.MatchString(name) {
-			if text := readRegularFile(value, 0); text != "" {
-				setup.Files[name] = digest(text)
-			}
-		}
 		setup.Values[name] = j.withoutSecret(name, value)
 	}
+	setup.readFiles(j.mounts)
 	if profile := nodeAppArmor.enforced(l.program); profile != "" {
 		setup.AppArmor = digest(rulesOf(profile))
 	}
 	return setup, nil
+}
+
+// readFiles sets Files to the current contents of the files that are not on the filesystems in mounts.
+func (s *ServerSetup) readFiles(mounts []string) {
+	s.Files = map[string]string{}
+	for name, path := range s.Values {
+		if filepath.IsAbs(path) && !writtenFile.MatchString(name) && !within(path, mounts) && !linksInto(path, mounts) {
+			if text := readRegularFile(path, 0); text != "" {
+				s.Files[name] = digest(text)
+			}
+		}
+	}
+}
+
+// linksInto reports whether a path is, or is below, a link into one of the directories. The target need not exist.
+func linksInto(path string, dirs []string) bool {
+	for ; path != filepath.Dir(path); path = filepath.Dir(path) {
+		if target, err := os.Readlink(path); err == nil && (within(target, dirs) || within(filepath.Join(path, "..", target), dirs)) {
+			return true
+		}
+	}
+	return false
 }
 
 // withOptions returns a job whose resource has only the options that keep accepts.
@@ -97,10 +117,17 @@ func (j job) withOptions(keep func(value string) bool) job {
 
 // withoutSecret replaces a secret value by a text that can still be compared.
 func (j job) withoutSecret(name, value string) string {
-	if secret.Evident(j.Type, name, value) {
-		return secret.Mask + digest(value)
+	if secret.Evident(j.Type, name, value) || secret.Evident("", name, value) { // The rule for agents is wider.
+		return hidden(value)
 	}
 	return j.mask(value)
+}
+
+func hidden(value string) string {
+	if strings.HasPrefix(value, secret.Mask) {
+		return value
+	}
+	return secret.Mask + digest(canonical(value))
 }
 
 func digest(text string) string { return fmt.Sprintf("%x", sha256.Sum256([]byte(text))) }
@@ -120,9 +147,10 @@ func readRegularFile(name string, flags int) string {
 }
 
 // parseSetup parses a server's help text and the output of --print-defaults. given has the service's own options,
-// which override the files. An option that the help text omits, such as a list, has its values from the files.
+// which override the files. An option that the help text omits, such as a list, has its values from the files. They
+// are hidden, because the option may be the secret of any plugin.
 func parseSetup(help, defaults string, given map[string]string) ServerSetup {
-	setup := ServerSetup{Values: map[string]string{}, Files: map[string]string{}}
+	setup := ServerSetup{Values: map[string]string{}}
 	if _, rest, found := strings.Cut(help, "  Ver "); found {
 		setup.Version, _, _ = strings.Cut(rest, " ")
 	}
@@ -153,9 +181,7 @@ func parseSetup(help, defaults string, given map[string]string) ServerSetup {
 	}
 	for name, values := range lists {
 		slices.Sort(values)
-		if setup.Values[name] = strings.Join(slices.Compact(values), ","); setup.Values[name] == "" {
-			setup.Values[name] = "ON"
-		}
+		setup.Values[name] = hidden(strings.Join(slices.Compact(values), ","))
 	}
 	return setup
 }
@@ -192,97 +218,12 @@ func RunningSetups(s *service.Spec) map[string]ServerSetup {
 	for _, r := range ordered(s.Resources, "") {
 		if x, isDatabase := databaseOf(r); isDatabase {
 			if setup, known := x.runningSetup(job{placed: r, service: s.Name}); known {
+				setup.readFiles(mountPoints(s)) // A server can reload its certificates.
 				setups[r.Name] = setup
 			}
 		}
 	}
 	return setups
-}
-
-// Compare compares this node with the result of RunningSetups on the node that runs a service. It returns an error
-// for a difference that would change the meaning of the data, and a description of each other difference.
-func (m *Machine) Compare(ctx context.Context, s *service.Spec, running map[string]ServerSetup) (differences []string, err error) {
-	for _, r := range ordered(s.Resources, "") {
-		x, isDatabase := databaseOf(r)
-		theirs, known := running[r.Name]
-		if !isDatabase || !known {
-			continue
-		}
-		own, unread := x.readSetup(ctx, m, newJob(s, r, nil))
-		if unread != nil { // Ready reports a server that cannot start.
-			continue
-		}
-		found, harmful := own.differences(theirs)
-		if harmful != "" {
-			return nil, fmt.Errorf("%s: %s, which would change the meaning of the data", label(r), harmful)
-		}
-		if own.AppArmor != "" && own.AppArmor != theirs.AppArmor {
-			program, _ := x.program(m) // readSetup has found it.
-			profile, dir := nodeAppArmor.enforced(program), filepath.Dir(r.Params["datadir"])
-			if !strings.Contains(rulesOf(profile), dir+"/") {
-				found = slices.Insert(found, 0, "an AppArmor profile is enforced: "+appArmorAdvice(profile, dir))
-			}
-		}
-		for _, text := range found {
-			differences = append(differences, label(r)+": "+text)
-		}
-	}
-	return differences, nil
-}
-
-// dataSettings decide how a server interprets its files. dataFiles names files that do.
-var (
-	dataSettings = []string{"lower-case-table-names", "innodb-page-size", "aria-block-size", "default-time-zone"}
-	dataFiles    = []string{"file-key-management-filename", "keyring-file-data"}
-)
-
-// differences compares a standby's setup with that of a running server. harmful is the first difference that
-// changes the meaning of the data, or "".
-func (own ServerSetup) differences(running ServerSetup) (found []string, harmful string) {
-	add := func(isHarmful bool, format string, a ...any) {
-		if found = append(found, fmt.Sprintf(format, a...)); isHarmful && harmful == "" {
-			harmful = found[len(found)-1]
-		}
-	}
-	names := slices.Concat(own.Configured, running.Configured, slices.Collect(maps.Keys(running.Changed)))
-	for _, name := range slices.Compact(slices.Sorted(slices.Values(names))) {
-		theirs, isChanged := running.Changed[name]
-		ours, isKnown := own.Values[name]
-		if !isChanged {
-			theirs = running.Values[name]
-		}
-		switch {
-		case isChanged && !isKnown, canonical(ours) == canonical(theirs):
-		case strings.HasPrefix(ours, secret.Mask) || strings.HasPrefix(theirs, secret.Mask):
-			add(false, "%s has another value than on the running server", name)
-		default:
-			add(slices.Contains(dataSettings, name), "%s is %.60q, but %.60q on the running server", name, ours, theirs)
-		}
-	}
-	for _, name := range slices.Sorted(maps.Keys(running.Files)) {
-		if own.Files[name] != running.Files[name] && own.Values[name] == running.Values[name] {
-			add(slices.Contains(dataFiles, name) && own.Files[name] == "",
-				"the file %s of %s is missing or differs from that of the running server", own.Values[name], name)
-		}
-	}
-	if own.Version != running.Version {
-		add(false, "the server has version %s, but the running server has %s", own.Version, running.Version)
-	}
-	return found, harmful
-}
-
-// canonical returns one spelling for the equal values of a help text and of a query.
-func canonical(value string) string {
-	switch value = strings.ToUpper(value); value {
-	case "TRUE", "ON":
-		return "1"
-	case "FALSE", "OFF":
-		return "0"
-	}
-	if n, err := strconv.ParseFloat(value, 64); err == nil {
-		return strconv.FormatFloat(n, 'f', -1, 64)
-	}
-	return value
 }
 
 // changedSettings returns the settings that SET GLOBAL has changed in MariaDB, which a failover would lose. MySQL

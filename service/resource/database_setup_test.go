@@ -150,3 +150,27 @@ func TestAMissingAddressIsTakenOnlyUnderTheLease(t *testing.T) {
 		}
 	}
 }
+
+func TestAConfigurationOnTheServicesFilesystemIsRecognized(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	if out, err := shell(t, dir, `mkdir plain included linked; echo '!includedir /etc/mysql/conf.d/' >plain/my.cnf
+echo '!include /srv/db/my.cnf ' >included/my.cnf; ln -s /srv/db/my.cnf linked/`); err != nil {
+		t.Fatalf("%v: %s", err, out)
+	}
+	for root, want := range map[string]bool{"plain": false, "missing": false, "included": true, "linked": true} {
+		if got := configuredFrom([]string{"/srv/db"}, "", filepath.Join(dir, root)); got != want {
+			t.Errorf("%s: got %v", root, got)
+		}
+	}
+}
+
+func TestASetupHasNoSecretOfAPlugin(t *testing.T) {
+	t.Parallel()
+	setup := parseSetup("x  Ver 10.11.6 for\nVariables (--name=value)\n-----\nport 3306\n\n",
+		"with the following arguments:\n--loose_vault_unlock=hunter2 --port=3306 \n", nil)
+	j := job{placed: placed{Resource: &service.Resource{Type: "mariadb"}}}
+	if text := fmt.Sprint(setup, j.withoutSecret("ssl-passphrase", "pass:hunter2")); strings.Contains(text, "hunter2") || len(setup.Configured) != 2 {
+		t.Errorf("got %s", text)
+	}
+}

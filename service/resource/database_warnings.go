@@ -148,6 +148,10 @@ func (i *inspection) replayRemedy(channel map[string]string) string {
 		name = " '" + name + "'"
 	}
 	switch {
+	case channel["using_gtid"] == "No" &&
+		(channel["slave_io_running"] != "Yes" || channel["slave_sql_running"] != "Yes" || channel["gtid_slave_pos"] == ""):
+		// The conversion continues from gtid_slave_pos, which only a running channel keeps current.
+		return "let it run and apply a transaction, and status then shows how to convert it"
 	case channel["using_gtid"] == "No":
 		return fmt.Sprintf("run STOP REPLICA%s; CHANGE MASTER%[1]s TO master_use_gtid=slave_pos; START REPLICA%[1]s", name)
 	case channel["auto_position"] == "0" && i.values["gtid-mode"] != "ON" && !i.enabled("relay-log-recovery"):

@@ -4,6 +4,7 @@ import (
 	"os"
 	"regexp"
 	"strings"
+	"testing"
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/internal/testwait"
@@ -44,7 +45,7 @@ func (s *realServer) reportedConditions() {
 			condition{"CHANGE MASTER TO master_host = '127.0.0.1', master_port = 1; SET GLOBAL server_id = 7; START SLAVE; DO SLEEP(1)",
 				"replication from 127.0.0.1 has error", "STOP SLAVE; RESET SLAVE ALL"},
 			condition{"CHANGE MASTER 'a' TO master_host = '127.0.0.1', master_log_file = 'bin.1', master_use_gtid = no",
-				"CHANGE MASTER 'a' TO master_use_gtid=slave_pos", "RESET SLAVE 'a' ALL"},
+				"uses no GTIDs", "RESET SLAVE 'a' ALL"},
 			condition{"CHANGE MASTER TO master_host = '127.0.0.1', master_port = 1", "replication from 127.0.0.1 is stopped",
 				"RESET SLAVE ALL"})
 	} else {
@@ -92,4 +93,16 @@ func (s *realServer) persistedReadOnly() {
 	s.start()
 	s.degraded("SET PERSIST", "because super-read-only is set")
 	s.sql("RESET PERSIST; SET GLOBAL read_only = 0")
+}
+
+// The conversion of a channel without a current GTID position would replay the source's whole log.
+func TestOnlyARunningChannelIsConverted(t *testing.T) {
+	t.Parallel()
+	for state, want := range map[[2]string]bool{{"Yes", "0-1-7"}: true, {"Yes", ""}: false, {"No", "0-1-7"}: false} {
+		got := (&inspection{}).replayRemedy(map[string]string{"connection_name": "a", "using_gtid": "No", "slave_io_running": "Yes",
+			"slave_sql_running": state[0], "gtid_slave_pos": state[1]})
+		if got == "" || strings.Contains(got, "CHANGE MASTER 'a' TO master_use_gtid=slave_pos") != want {
+			t.Errorf("%q: %s", state, got)
+		}
+	}
 }

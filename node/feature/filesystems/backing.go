@@ -51,6 +51,8 @@ type logicalVolume struct {
 	// Users lists the hosts that have activated the volume. Like the attachment of a volume, an entry outlasts
 	// a reboot, and ends only after its host was removed.
 	Users []string `json:"users,omitempty"`
+	// Disks has the WWIDs of the disks below the last mount, in the form naa.HEX.
+	Disks []string `json:"disks,omitempty"`
 }
 
 // noteLogicalVolume updates r.Logical from the agents' reports.

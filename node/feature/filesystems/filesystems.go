@@ -18,6 +18,8 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/lockspace"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/leader"
 	"github.com/blockhouse-san/blockhouse/node/core/lease"
@@ -101,7 +103,10 @@ func (f *filesystems) update(ctx context.Context, change func(records) error) (r
 			return err
 		}
 		c := f.observe(f.Table.Leases())
+		var claims []lockspace.Claim
+		f.Cluster().Read(func(v machines.View) { claims = v.Locks.State().Claims })
 		for _, r := range *all {
+			r.noteDisks(claims)
 			if id := f.suspending.Load(); r.Suspended && (id == nil || *id != r.ID) { // the request or its leader has ended
 				r.Suspended = false
 				r.Request++

@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/blockhouse-san/blockhouse/internal/systemd"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/lockspace"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/stopping"
 )
@@ -23,18 +24,25 @@ func (c *cluster) loss(r *record) stopping.Loss {
 	if v := c.volume(r); v != nil {
 		volumes = append(volumes, v)
 	}
-	var wwids []string // only the claim of a mount names the disks of a logical volume
-	for _, claim := range c.claims {
-		if r.Logical != nil && claim.Table == r.Format.Table {
-			wwids = append(wwids, claim.Disk.WWIDs...)
-		}
-	}
 	for _, id := range slices.Sorted(maps.Keys(c.storage.Volumes)) {
-		if v := c.storage.Volumes[id]; slices.Contains(wwids, "naa."+v.Identity.NAA) {
+		if v := c.storage.Volumes[id]; r.Logical != nil && slices.Contains(r.Logical.Disks, "naa."+v.Identity.NAA) {
 			volumes = append(volumes, v)
 		}
 	}
 	return c.stopping.LossOf(c.members, volumes)
+}
+
+// noteDisks records the disks of a logical volume. Only the claims of its mounts name them, and a pause ends those.
+func (r *record) noteDisks(claims []lockspace.Claim) {
+	var wwids []string
+	for _, claim := range claims {
+		if claim.Table == r.Format.Table {
+			wwids = append(wwids, claim.Disk.WWIDs...)
+		}
+	}
+	if r.Logical != nil && len(wwids) > 0 {
+		r.Logical.Disks = slices.Compact(slices.Sorted(slices.Values(wwids)))
+	}
 }
 
 // awaited returns the mounts that must end before any stopping node leaves.

@@ -5,6 +5,7 @@ import (
 
 	"github.com/google/uuid"
 
+	"github.com/blockhouse-san/blockhouse/membership/fsm/lockspace"
 	"github.com/blockhouse-san/blockhouse/node/core/stopping"
 )
 
@@ -33,5 +34,17 @@ func TestHostsUnmountBeforeTheLastReplicaStops(t *testing.T) {
 	paused := map[uuid.UUID]claim{s.r.ID: {Volume: "shared", Paused: true}}
 	if next := nextStep(s.r.ID, s.r, s.cluster, "n2", s.reports["n2"][s.r.ID], paused); next.Kind != stepMount {
 		t.Errorf("a host that could not unmount runs the step %q, which does not start its stopped units", next.Kind)
+	}
+}
+
+func TestALogicalVolumeStaysPausedWithoutItsMounts(t *testing.T) {
+	s := newLogicalScene(t)
+	s.v.Identity.NAA, s.v.Config.ISR = "60", []string{"n3"}
+	s.storage.Volumes["v"] = s.v
+	s.r.noteDisks([]lockspace.Claim{{Table: s.r.Format.Table, Disk: lockspace.Disk{WWIDs: []string{"naa.60"}}}})
+	s.r.noteDisks(nil)
+	s.stopping.Nodes = map[string]stopping.Phase{"n3": stopping.Ready}
+	if loss := s.loss(s.r); !loss.Stop {
+		t.Errorf("got %+v", loss)
 	}
 }

@@ -122,9 +122,7 @@ type cluster struct {
 // read fills in the facts from the cluster state.
 func (c *cluster) read(v machines.View) {
 	c.members, c.storage, c.failures = v.Members.State(), v.Storage.Shared(), v.Locks.Failures()
-	if c.stopping = stopping.In(v); len(c.stopping.Nodes) > 0 {
-		c.claims = v.Locks.State().Claims
-	}
+	c.stopping = stopping.In(v)
 }
 
 // outOfService reports whether an error keeps a filesystem unmounted on all hosts (SAFETY §5.23).

@@ -81,7 +81,7 @@ func (s *services) standbyHere(ctx context.Context, _ api.Principal, q standbyQu
 
 // checkDestination makes a node check now whether it could start a service. It returns why not, or "".
 func (s *services) checkDestination(ctx context.Context, name, node string) string {
-	if node != s.Self().Node {
+	if node != s.Self().Node || s.Format() < clusterformat.StandbyComparison {
 		return askNode(ctx, s, node, routeStandby, name).Why
 	}
 	reply, _ := s.standbyHere(ctx, api.Principal{}, standbyQuery{name}) // without a current state, the move fails anyway

@@ -111,8 +111,9 @@ func (s *Shutdown) update(ctx context.Context, change func(*stopping.State)) (st
 		maps.DeleteFunc(st.Nodes, func(node string, p stopping.Phase) bool { return p == stopping.Running || all.Members[node] == nil })
 		inProgress := slices.ContainsFunc(all.List(), func(r members.Record) bool { return st.Has(r.Name) && r.Active() })
 		recent := s.activity.recent(s.Raft.Term(), s.Clock.Now(), inProgress)
-		arbiter := s.Arbiter()
-		ends := endsQuorum(*st, voters, arbiter != nil && arbiter.State == api.ArbiterReady, func(node string) bool {
+		arbiter := s.Arbiter() // its state is unknown to a new leader, such as the successor of a stopping one
+		hasArbiter := arbiter != nil && (arbiter.State == api.ArbiterReady || arbiter.State == api.ArbiterUnknown)
+		ends := endsQuorum(*st, voters, hasArbiter, func(node string) bool {
 			r := all.Members[node] // an evicted node still votes
 			return r != nil && r.Active() || node == s.Self().Node || s.Raft.Answers(node)
 		})

@@ -10,6 +10,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/internal/env"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
+	"github.com/blockhouse-san/blockhouse/service/reconcile"
 	"github.com/blockhouse-san/blockhouse/service/resource"
 	"github.com/blockhouse-san/blockhouse/service/supervisor"
 )
@@ -25,7 +26,7 @@ type stopProgress struct {
 	deadline atomic.Int64 // an env.Boot
 }
 
-// progressKey is the key of a *stopProgress in the context of a stop.
+// progressKey is the key of a *stopProgress in the context of a work.
 type progressKey struct{}
 
 func newStopProgress(clock env.Clock, spec *service.Spec) *stopProgress {
@@ -38,10 +39,10 @@ func (p *stopProgress) expect(wait time.Duration) {
 	p.deadline.Store(int64(p.clock.Now().Add(wait + p.slack)))
 }
 
-// expectWait announces a wait of the stop that ctx belongs to, if any. The caller calls done afterward.
+// expectWait announces a wait of the work that ctx belongs to, if any. The caller calls done afterward.
 func expectWait(ctx context.Context, limit time.Duration) (done func()) {
-	p, isStop := ctx.Value(progressKey{}).(*stopProgress)
-	if !isStop {
+	p, followed := ctx.Value(progressKey{}).(*stopProgress)
+	if !followed {
 		return func() {}
 	}
 	p.expect(limit)
@@ -60,11 +61,19 @@ func (h loggingSupervisor) Quit(ctx context.Context, server string, limit time.D
 	return h.Holder.Quit(ctx, server, limit)
 }
 
-// markHungStops marks the services as stuck whose stop has missed its deadline. The stop continues, and its result
-// replaces the mark.
-func (r *runner) markHungStops() {
-	for name, x := range r.busy {
-		if x.progress == nil || r.local[name].Phase == service.Stuck || r.w.clock.Now() <= env.Boot(x.progress.deadline.Load()) {
+// markHungStops marks a service as stuck if it must stop and its work has missed its deadline. That work may also be
+// a start or an edit that the stop waits for. The work continues, and its result replaces the mark.
+func (r *runner) markHungStops(steps []reconcile.Step) {
+	for _, s := range steps {
+		name, x := s.Name, r.busy[s.Name]
+		if x == nil || s.Do != reconcile.Stop {
+			continue
+		}
+		if !x.stopDue { // a start may have been silent for long
+			x.stopDue = true
+			x.progress.deadline.Store(max(x.progress.deadline.Load(), int64(r.w.clock.Now().Add(x.progress.slack))))
+		}
+		if r.local[name].Phase == service.Stuck || r.w.clock.Now() <= env.Boot(x.progress.deadline.Load()) {
 			continue
 		}
 		r.log.Warn("the stop of a service hangs", zap.String("service", name))

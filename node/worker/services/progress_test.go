@@ -28,7 +28,7 @@ func TestAStopIsStuckOnlyWithoutProgress(t *testing.T) {
 	ctx := context.WithValue(t.Context(), progressKey{}, x.progress)
 	after := func(d time.Duration) service.Phase {
 		clock.now = clock.now.Add(d)
-		r.markHungStops()
+		r.markHungStops([]reconcile.Step{{Name: "db", Do: reconcile.Stop}})
 		return r.local["db"].Phase
 	}
 	for range 20 { // a database that keeps writing

@@ -358,7 +358,7 @@ func (r *runner) step(ctx context.Context) (left bool, err error) {
 			x.cancel() // the stop or kill begins once this work has been aborted
 		}
 	}
-	r.markHungStops()
+	r.markHungStops(steps)
 	if err := r.save(); err != nil {
 		return false, err
 	}
@@ -379,6 +379,9 @@ func (r *runner) waitsForDependents(v reconcile.View, name string) bool {
 	}
 	var limit time.Duration
 	for _, d := range reconcile.Dependents(v, name) {
+		if d.Owner.Stop != "" && d.Owner.Node == v.Node {
+			return true // this runner limits that stop by its progress
+		}
 		limit += planTime
 		if d.Owner.Stop != "" {
 			limit += resource.StopTime(d.InUse())

@@ -46,8 +46,9 @@ type work struct {
 	// unrun names the resources whose start never ran, so that they cannot have left anything.
 	unrun  []string
 	cancel context.CancelFunc
-	// progress follows a stop. It is nil for other work.
+	// progress follows the work, which is limited once stopDue is set.
 	progress *stopProgress
+	stopDue  bool
 	next     *reconcile.Local // the local state after the work; nil if unchanged
 }
 
@@ -88,10 +89,8 @@ func (r *runner) begin(v reconcile.View, s reconcile.Step) *work {
 func (r *runner) do(ctx context.Context, x *work) {
 	wctx, cancel := context.WithCancel(ctx)
 	x.cancel, x.began = cancel, r.w.clock.Now()
-	if x.do == reconcile.Stop {
-		x.progress = newStopProgress(r.w.clock, &x.l.Spec)
-		wctx = context.WithValue(wctx, progressKey{}, x.progress)
-	}
+	x.progress = newStopProgress(r.w.clock, &x.l.Spec)
+	wctx = context.WithValue(wctx, progressKey{}, x.progress)
 	r.busy[x.name] = x
 	r.wg.Go(func() {
 		defer cancel()
