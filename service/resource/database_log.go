@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/blockhouse-san/blockhouse/internal/durable"
 )
 
 // log returns the name of the server's error log.
@@ -38,7 +40,7 @@ func (l *launch) linkLog() error {
 		if sizeOf(file) > 0 { // Someone has removed the link.
 			moved = log + ".old"
 		}
-		if err := cmp.Or(os.Rename(log, moved), os.Symlink(filepath.Base(file), log)); err != nil {
+		if err := cmp.Or(durable.Move(log, moved), os.Symlink(filepath.Base(file), log)); err != nil {
 			return fmt.Errorf("prepare the server's log: %w", err)
 		}
 	}

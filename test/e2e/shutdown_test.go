@@ -65,7 +65,7 @@ func TestClusterShutsDownAsAWhole(t *testing.T) {
 	l := c.CreateLUN(api.LUNCreate{Target: target, Volume: "v", Size: 8 << 20, Replicas: 3, LUN: -1})
 	v := c.Nodes[0].WaitInSync("v", 3)
 	app := addSlowService(t, c)
-	dev := c.OpenLUN(target, int(l.LUN))
+	dev := c.OpenLUN(target, l.LUN)
 	client := blockledger.New(dev, 64)
 	client.Load(1, 0, time.Millisecond)
 	c.WaitForIO(client, 20)
@@ -98,7 +98,7 @@ func TestClusterShutsDownAsAWhole(t *testing.T) {
 	}
 	c.Nodes[2].Start()
 	c.Nodes[0].WaitInSync("v", 3)
-	client.Use(c.OpenLUN(target, int(l.LUN)))
+	client.Use(c.OpenLUN(target, l.LUN))
 	if wrong := client.Verify(); len(wrong) > 0 {
 		t.Errorf("the volume has changed: %v", wrong)
 	}

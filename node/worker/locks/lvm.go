@@ -18,7 +18,6 @@ import (
 	"github.com/blockhouse-san/blockhouse/config"
 	"github.com/blockhouse-san/blockhouse/dlm"
 	"github.com/blockhouse-san/blockhouse/node/ipc"
-	"github.com/blockhouse-san/blockhouse/node/kernelstate"
 	machine "github.com/blockhouse-san/blockhouse/node/kernelstate"
 )
 
@@ -49,7 +48,7 @@ func (l *lvm) run(ctx context.Context) {
 
 	failed := ""
 	for ctx.Err() == nil {
-		lvm2 := kernelstate.LVMLocksEnabled()
+		lvm2 := machine.LVMLocksEnabled()
 		o.Socket, o.PidFile = filepath.Join(l.cfg.RunDir, lockd.OwnSocket), ""
 		if lvm2 {
 			o.Socket = lockd.SocketPath(os.Getenv)
@@ -89,7 +88,7 @@ func (l *lvm) serve(ctx context.Context, o lockd.Options, lvm2 bool) error {
 	for {
 		select {
 		case <-t.C:
-			if kernelstate.LVMLocksEnabled() != lvm2 {
+			if machine.LVMLocksEnabled() != lvm2 {
 				cancel()
 			}
 		case err := <-ended:
