@@ -2,6 +2,7 @@ package lab
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -154,10 +155,22 @@ func (s *lvSite) mount(f *lvFilesystem, node int) {
 	}
 }
 
-// awaitMount waits until a host has mounted a filesystem.
+// awaitMount waits until a host has mounted a filesystem. User-mode Linux sometimes crashes on the host while a
+// machine boots, which counts as one more power loss. A panic of the guest's kernel still fails the test.
 func (s *lvSite) awaitMount(f *lvFilesystem, node int) {
 	s.t.Helper()
-	s.nodes[node].MustRun(eventually + "eventually grep ' " + f.dir() + " gfs2 rw' /proc/mounts")
+	script, g := eventually+"eventually grep ' "+f.dir()+" gfs2 rw' /proc/mounts", s.nodes[node]
+	out, err := g.Run(script)
+	if errors.Is(err, ErrKernelDied) && !strings.Contains(g.Console(), "Kernel panic") {
+		s.step("booting %s again: %v", g.Name(), err)
+		s.forgetWriters(node)
+		s.lostPower = append(s.lostPower, g.Name())
+		s.powerOn(g)
+		out, err = s.nodes[node].Run(script)
+	}
+	if err != nil {
+		s.t.Fatalf("%s has not mounted %s: %v\n%s", g.Name(), f.dir(), err, out)
+	}
 }
 
 // awaitManaged waits until done accepts the number of journals and the hosts with a mount that fs show reports.
@@ -242,12 +255,12 @@ func (s *lvSite) awaitWriters() {
 func (s *lvSite) checkStep() {
 	s.t.Helper()
 	for _, f := range s.filesystems {
-		for node, g := range s.nodes[:f.hosts] {
+		for node := range f.hosts {
 			if _, runs := f.writers[node]; !runs {
 				s.awaitMount(f, node)
 				s.startWriter(f, node)
 			}
-			g.MustRun(fmt.Sprintf(`set -x; test $(blockdev --getsize64 %s) = %d; below=(/sys/dev/block/$(stat -Lc %%Hr:%%Lr %[1]s)/slaves/*)
+			s.nodes[node].MustRun(fmt.Sprintf(`set -x; test $(blockdev --getsize64 %s) = %d; below=(/sys/dev/block/$(stat -Lc %%Hr:%%Lr %[1]s)/slaves/*)
 test "${below[*]##*/}" = $(basename $(realpath %[3]s))`, f.device(), f.sizeMiB<<20, f.disks[0]))
 		}
 	}
