@@ -79,7 +79,8 @@ var (
 // changes the meaning of the data, or "".
 func (own ServerSetup) differences(running ServerSetup) (found []string, harmful string) {
 	add := func(isHarmful bool, format string, a ...any) {
-		if found = append(found, fmt.Sprintf(format, a...)); isHarmful && !own.partial && harmful == "" {
+		found = append(found, fmt.Sprintf(format, a...))
+		if isHarmful && !own.partial && harmful == "" {
 			harmful = found[len(found)-1]
 		}
 	}
