@@ -92,7 +92,7 @@ func (own ServerSetup) differences(running ServerSetup) (found []string, harmful
 			theirs = running.Values[name]
 		}
 		switch {
-		case isChanged && !isKnown, canonical(ours) == canonical(theirs):
+		case isChanged && !isKnown, hidden(ours) == hidden(theirs): // The digests ignore the spelling.
 		case strings.HasPrefix(ours, secret.Mask) || strings.HasPrefix(theirs, secret.Mask):
 			add(false, "%s has another value than on the running server", name)
 		default:

@@ -85,11 +85,15 @@ func (x database) readSetup(ctx context.Context, m *Machine, j job) (setup Serve
 	return setup, nil
 }
 
-// readFiles sets Files to the current contents of the files that are not on the filesystems in mounts.
+// readFiles sets Files to the current contents of the files that are not on the filesystems in mounts. It keeps
+// the known digests of dataFiles, which a server reads only at its start.
 func (s *ServerSetup) readFiles(mounts []string) {
+	known := s.Files
 	s.Files = map[string]string{}
 	for name, path := range s.Values {
-		if filepath.IsAbs(path) && !writtenFile.MatchString(name) && !within(path, mounts) && !linksInto(path, mounts) {
+		if known[name] != "" && slices.Contains(dataFiles, name) {
+			s.Files[name] = known[name]
+		} else if filepath.IsAbs(path) && !writtenFile.MatchString(name) && !within(path, mounts) && !linksInto(path, mounts) {
 			if text := readRegularFile(path, 0); text != "" {
 				s.Files[name] = digest(text)
 			}

@@ -52,8 +52,10 @@ func (s *realServer) comparedStandby() {
 		s.sql("SET GLOBAL max_connections = 500, GLOBAL long_query_time = 10")
 		s.healthy("SET GLOBAL")
 		compare("", `max-connections is "151", but "500"`, false)
-		compare("max_connections=500", "", false)
-		s.sql("SET GLOBAL max_connections = 151")
+		s.sql("SET GLOBAL replicate_do_db = 'shop'")
+		s.healthy("SET GLOBAL of a list")
+		compare("max_connections=500\nreplicate_do_db=shop", "", false)
+		s.sql("SET GLOBAL max_connections = 151, GLOBAL replicate_do_db = ''")
 	}
 	compare("max_connections=77", "max-connections", false)
 	if err := os.WriteFile(s.params["config"], before, 0o644); err != nil {

@@ -113,7 +113,6 @@ type cluster struct {
 	storage  *storage.State
 	failures []lockspace.Failure
 	stopping stopping.State
-	claims   []lockspace.Claim     // only while nodes are stopping
 	reports  map[string]nodeReport // by node; only the leader has them
 	// inGrace reports whether a step has just begun. If it is nil, no step has.
 	inGrace func(key string) bool

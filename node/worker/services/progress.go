@@ -71,7 +71,8 @@ func (r *runner) markHungStops(steps []reconcile.Step) {
 		}
 		if !x.stopDue { // a start may have been silent for long
 			x.stopDue = true
-			x.progress.deadline.Store(max(x.progress.deadline.Load(), int64(r.w.clock.Now().Add(x.progress.slack))))
+			old := x.progress.deadline.Load() // if the work changes it meanwhile, that is progress too
+			x.progress.deadline.CompareAndSwap(old, max(old, int64(r.w.clock.Now().Add(x.progress.slack))))
 		}
 		if r.local[name].Phase == service.Stuck || r.w.clock.Now() <= env.Boot(x.progress.deadline.Load()) {
 			continue

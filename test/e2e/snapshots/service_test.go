@@ -220,14 +220,14 @@ func TestServiceSnapshots(t *testing.T) {
 	}
 }
 
-// TestADatabaseOutlastsItsVolume stops the only node of a volume that the service does not name, until
+// TestADatabaseOutlastsItsVolume kills the only node of a volume that the service does not name, until
 // the health check has failed. The server has only waited for its disk, so it must not be restarted.
 func TestADatabaseOutlastsItsVolume(t *testing.T) {
 	testproc.Tier(t, testproc.Soak)
 	d := newDatabaseSite(t, "--node n3")
 	d.adm("service edit db --check-interval 1s --check-timeout sql=30s")
 	d.awaitRows()
-	d.Node("n3").Stop()
+	d.Node("n3").Kill() // an orderly stop would stop the service first
 	await(d.site, "the service waits for its volume", api.PathServices+"/db",
 		func(s api.Service) bool { return s.State == api.ServiceFailed && s.For == api.ForVolume })
 	d.Node("n3").Start()
