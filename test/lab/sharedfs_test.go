@@ -297,10 +297,21 @@ func (f *sharedFS) silence() {
 	}
 }
 
-// end unmounts the filesystem on all hosts. Neither our fsck nor fsck.gfs2 may then find a problem.
-// Only the filesystem-wide counters may be wrong, and they are repaired first. The kernel's
-// recovery adds a dead node's counts without locking the statfs file (update_statfs_inode in
+// repairCounters repairs the filesystem-wide counters, and fails the test if our fsck finds anything else. The
+// kernel's recovery adds a dead node's counts without locking the statfs file (update_statfs_inode in
 // fs/gfs2/recovery.c), so another node's update may be lost.
+func repairCounters(t testing.TB, g *Guest, device string) {
+	t.Helper()
+	for line := range strings.Lines(g.MustRun("clusteradm compat fsck.gfs2 -y -q " + device + " || [ $? = 1 ]")) {
+		if strings.HasPrefix(line, "The statfs file is wrong") {
+			t.Log(line)
+			continue
+		}
+		t.Errorf("fsck: %s", line)
+	}
+}
+
+// end unmounts the filesystem on all hosts. After repairCounters, fsck.gfs2 must find no problem.
 func (f *sharedFS) end() {
 	f.t.Helper()
 	f.silence()
@@ -316,13 +327,7 @@ func (f *sharedFS) end() {
 	})
 	f.step("no host has the filesystem mounted")
 	h := f.hosts[0]
-	for line := range strings.Lines(h.MustRun("clusteradm compat fsck.gfs2 -y -q " + h.disk + " || [ $? = 1 ]")) {
-		if strings.HasPrefix(line, "The statfs file is wrong") {
-			f.t.Log(line)
-			continue
-		}
-		f.t.Errorf("fsck: %s", line)
-	}
+	repairCounters(f.t, h.Guest, h.disk)
 	if out, err := h.Run("fsck.gfs2 -n " + h.disk); err != nil {
 		f.t.Errorf("fsck.gfs2: %v\n%s", err, out)
 	}

@@ -73,7 +73,7 @@ func onFilesystem(name string, run func(*lvSite, *lvFilesystem, int)) func(*lvSi
 // TestSiteLogicalVolumes runs a managed and a classic filesystem on logical volumes of the ordinary site, under
 // verifying writers. A generated sequence mixes reboots, package upgrades, power losses, growth, new journals and
 // pvmove. No synced file may be lost, only a node without power may be fenced, every mount must return
-// automatically, and fsck.gfs2 must find nothing at the end.
+// automatically, and fsck.gfs2 must find nothing at the end, apart from what repairCounters explains.
 //
 // With an odd seed, the managed filesystem is on the cluster's own LUNs and the classic one is on the external
 // array. An even seed swaps them.

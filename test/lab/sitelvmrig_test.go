@@ -37,6 +37,8 @@ type lvSite struct {
 	packages int
 	// lostPower names the nodes that have lost power since the last checkFences.
 	lostPower []string
+	// recovered is set once a kernel may have recovered the journal of a node without power.
+	recovered bool
 }
 
 // lvFilesystem is the expected state of a filesystem on a logical volume of the same name.
@@ -281,7 +283,7 @@ func (s *lvSite) checkFences() {
 			s.t.Errorf("%s was fenced without a power loss:\n%s", name, s.other.MustRun("clusteradm fence history"))
 		}
 	}
-	s.lostPower = nil
+	s.recovered, s.lostPower = s.recovered || len(s.lostPower) > 0, nil
 	for _, g := range s.nodes {
 		s.checkShutdown(g)
 		if line := gfs2Failure.FindString(g.Console()); line != "" {
@@ -313,7 +315,11 @@ cat /lab/%s-*.acked | wc -l`, f.dir(), strings.Join(f.writings, " "), f.journals
 	for _, g := range hosts {
 		g.MustRun("umount " + f.dir())
 	}
-	if out, err := last.Run("blockdev --flushbufs " + f.device() + "; fsck.gfs2 -n " + f.device()); err != nil {
+	last.MustRun("blockdev --flushbufs " + f.device())
+	if s.recovered {
+		repairCounters(s.t, last, f.device())
+	}
+	if out, err := last.Run("fsck.gfs2 -n " + f.device()); err != nil {
 		s.t.Errorf("fsck.gfs2 -n %s: %v\n%s", f.device(), err, out)
 	}
 	return fmt.Sprintf("%s: %s files of %d writers, %d MiB, %d journals", f.name, strings.TrimSpace(files), len(f.writings),
