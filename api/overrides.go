@@ -21,3 +21,6 @@ func (q SnapshotRollback) Overrides() bool { return q.Force }
 
 // Overrides implements Overrider.
 func (q BackupRestoreInPlace) Overrides() bool { return q.Force }
+
+// Overrides implements Overrider.
+func (q ServiceChange) Overrides() bool { return q.Force }

@@ -55,8 +55,11 @@ func (p Paused) Start(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	return os.Remove(string(p))
+	return p.Forget()
 }
+
+// Forget removes the list, and leaves its units stopped.
+func (p Paused) Forget() error { return os.RemoveAll(string(p)) }
 
 func (p Paused) read() ([]string, error) {
 	text, err := os.ReadFile(string(p))

@@ -38,8 +38,18 @@ func PoweringOff(ctx context.Context) bool {
 	if !Booted() {
 		return false
 	}
-	jobs, _ := run.Output(ctx, "systemctl", "list-jobs", "--no-legend", "--full") // without jobs, nothing shuts down
+	jobs := Jobs(ctx)
 	return strings.Contains(jobs, " poweroff.target ") || strings.Contains(jobs, " halt.target ")
+}
+
+// Jobs returns systemd's queue, with the ID, unit, type and state of one job on each line. It returns "" if
+// systemd does not answer.
+func Jobs(ctx context.Context) string {
+	jobs, err := run.Output(ctx, "systemctl", "list-jobs", "--no-legend", "--no-pager", "--full")
+	if err != nil {
+		return ""
+	}
+	return jobs
 }
 
 // Value escapes the specifiers that systemd would expand in the value of a setting.

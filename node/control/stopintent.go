@@ -8,7 +8,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/blockhouse-san/blockhouse/internal/run"
 	"github.com/blockhouse-san/blockhouse/internal/systemd"
 )
 
@@ -20,10 +19,9 @@ func startMayFollow(ctx context.Context) bool {
 	defer cancel()
 	if runBySystemd() {
 		cgroups, _ := os.ReadFile("/proc/self/cgroup") // without the file, no job matches
-		jobs, err := systemctl(ctx, "list-jobs", "--no-legend", "--no-pager", "--full")
-		return err == nil && hasRestartJob(jobs, unitOf(string(cgroups)))
+		return hasRestartJob(systemd.Jobs(ctx), unitOf(string(cgroups)))
 	}
-	return !systemd.Stopping(ctx) && ctx.Err() == nil
+	return !systemd.Booted() || !systemd.Stopping(ctx) && ctx.Err() == nil
 }
 
 // runBySystemd reports whether this process is the main process of a unit. INVOCATION_ID alone does
@@ -31,11 +29,6 @@ func startMayFollow(ctx context.Context) bool {
 func runBySystemd() bool {
 	return os.Getenv("NOTIFY_SOCKET") != "" || os.Getenv("SYSTEMD_EXEC_PID") == strconv.Itoa(os.Getpid()) ||
 		os.Getenv("INVOCATION_ID") != "" && os.Getppid() == 1
-}
-
-func systemctl(ctx context.Context, args ...string) (string, error) {
-	r, err := run.Program{Args: append([]string{"systemctl"}, args...)}.Run(ctx)
-	return r.Stdout, err
 }
 
 // unitOf returns the innermost service in the content of /proc/PID/cgroup, or "".

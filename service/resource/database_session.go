@@ -86,8 +86,10 @@ func (x database) lastingSession(ctx context.Context, m *Machine, j job, use fun
 }
 
 // disconnect closes the connection of lastingSession, if there is one.
-func (x database) disconnect(m *Machine, j job) {
-	if c, has := m.connections.LoadAndDelete(x.socket(j)); has {
+func (x database) disconnect(m *Machine, j job) { m.logOut(x.socket(j)) }
+
+func (m *Machine) logOut(socket any) {
+	if c, has := m.connections.LoadAndDelete(socket); has {
 		c.(connection).logOut()
 	}
 }
@@ -95,9 +97,7 @@ func (x database) disconnect(m *Machine, j job) {
 // Close closes the connections that the checks of databases keep open. The servers keep running.
 func (m *Machine) Close() {
 	for socket := range m.connections.Range {
-		if c, has := m.connections.LoadAndDelete(socket); has {
-			c.(connection).logOut()
-		}
+		m.logOut(socket)
 	}
 }
 

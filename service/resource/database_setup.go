@@ -56,17 +56,10 @@ func (x database) readSetup(ctx context.Context, m *Machine, j job) (setup Serve
 	if err != nil {
 		return setup, err
 	}
-	remove, err := l.writeSecretOptions()
+	help, _, err := x.help(ctx, m, l)
 	if err != nil {
 		return setup, err
 	}
-	defer remove()
-	missing := l.missingDataDir()
-	args := append(l.command(), "--datadir="+missing, "--skip-log-error")
-	if x == mariadb {
-		args = append(args, "--aria-log-dir-path="+missing, "--log-bin-index="+missing+"/index", "--skip-log-bin")
-	}
-	help, _ := m.ask(ctx, append(args, "--verbose", "--help")...)
 	files := []string{l.program}
 	if config := l.Params["config"]; config != "" {
 		files = append(files, "--defaults-extra-file="+config)

@@ -140,13 +140,22 @@ func (m *Machine) helpText(ctx context.Context, j job, keep func(value string) b
 	if err != nil {
 		return "", 0, err
 	}
+	return mariadb.help(ctx, m, l, more...)
+}
+
+// help runs the server for its help text. The server touches none of the service's files, because the service's
+// own server may be running.
+func (x database) help(ctx context.Context, m *Machine, l *launch, more ...string) (out string, exit int, err error) {
 	remove, err := l.writeSecretOptions()
 	if err != nil {
 		return "", 0, err
 	}
 	defer remove()
-	missing := l.missingDataDir() // the service's own server may be running
-	out, exit = m.ask(ctx, append(slices.Concat(l.command(), more), "--datadir="+missing, "--aria-log-dir-path="+missing,
-		"--log-bin-index="+missing+"/index", "--skip-log-bin", "--skip-log-error", "--verbose", "--help")...)
+	missing := l.missingDataDir()
+	args := append(slices.Concat(l.command(), more), "--datadir="+missing, "--skip-log-error")
+	if x == mariadb {
+		args = append(args, "--aria-log-dir-path="+missing, "--log-bin-index="+missing+"/index", "--skip-log-bin")
+	}
+	out, exit = m.ask(ctx, append(args, "--verbose", "--help")...)
 	return out, exit, nil
 }

@@ -159,7 +159,7 @@ func (a *agent) reconcile() (todo []step, err error) {
 		case s.Kind == "" && r == nil:
 			delete(a.progress, id)
 		case s.Kind == "":
-			p.Error, p.repeats = nil, 0
+			p.Error, p.repeats, p.PauseFailed = nil, 0, false
 		case s.Kind != p.last || a.Clock.Now() >= p.retryAt:
 			if _, has := claims[id]; !has && s.Kind != stepRescan {
 				claims[id] = claim{Volume: s.Volume, WWID: s.WWID, LogicalMount: r.logicalMount(), Journals: p.KnownJournals,
@@ -180,7 +180,8 @@ func (a *agent) reconcile() (todo []step, err error) {
 		return nil, err
 	}
 	for _, s := range todo {
-		a.progress[s.ID].running, a.progress[s.ID].Pausing = true, s.Kind == stepPause
+		p := a.progress[s.ID]
+		p.running, p.Pausing, p.PauseFailed = true, s.Kind == stepPause, false
 	}
 	return todo, nil
 }

@@ -71,15 +71,20 @@ func (s *step) pausedUnits() systemd.Paused {
 }
 
 // runWithDependents runs a step. It stops the units that require the mount before a pause, and starts them
-// after the next mount.
+// after the next mount. They stay stopped on a host that loses the filesystem, or they would write to the empty
+// mount point.
 func (s *step) runWithDependents(ctx context.Context, res *stepResult) error {
 	if s.Kind == stepPause && underSystemd() {
 		if err := s.pausedUnits().Stop(ctx, s.Mount); err != nil {
 			return err
 		}
 	}
-	if err := s.run(ctx, res); err != nil || s.Kind != stepMount {
-		return err
+	err := s.run(ctx, res)
+	switch {
+	case err == nil && s.Kind == stepMount:
+		return s.pausedUnits().Start(ctx)
+	case err == nil && s.Kind == stepRelease:
+		return s.pausedUnits().Forget()
 	}
-	return s.pausedUnits().Start(ctx)
+	return err
 }

@@ -94,7 +94,7 @@ type hostReport struct {
 	// unmounted it.
 	Unmounted bool `json:"unmounted,omitempty"`
 	// Pausing is set while the host unmounts the filesystem because nodes are stopping, and PauseFailed if
-	// an attempt has failed (clusterformat.Shutdown).
+	// the last attempt has failed (clusterformat.Shutdown).
 	Pausing     bool `json:"pausing,omitempty"`
 	PauseFailed bool `json:"pause_failed,omitempty"`
 	// KnownJournals is the number of journals that the kernel can replay. It reads their list only

@@ -43,8 +43,7 @@ func (lo *lockspaces) endStuckShutdown(ctx context.Context) {
 		var target string
 		var giveUp []string
 		if lo.LeaseLeft() <= 0 && hasSharedMounts() && systemd.Stopping(ctx) {
-			jobs, _ := run.Output(ctx, "systemctl", "list-jobs", "--no-legend", "--full") // no jobs are no reason to act
-			target, giveUp = stuckShutdown(jobs, append(blockedUnits("/proc"), gfs2MountUnits(ctx)...))
+			target, giveUp = stuckShutdown(systemd.Jobs(ctx), append(blockedUnits("/proc"), gfs2MountUnits(ctx)...))
 		}
 		patience := leasePatience
 		if self, known := lo.Record(lo.Self().Node); begun || known && !self.Active() {

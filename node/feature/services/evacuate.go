@@ -26,12 +26,13 @@ const workerPatience = time.Minute
 
 // evacuateRoute starts or ends the evacuation of this node. The client polls it.
 func (s *services) evacuateRoute(ctx context.Context, _ api.Principal, q api.ServiceEvacuation) (api.ServiceEvacuation, error) {
-	if was := s.evacuating.Swap(q.On); !q.On || !was || len(s.toEvacuate()) == 0 { // the first and the last request
+	was, waiting := s.evacuating.Swap(q.On), s.toEvacuate()
+	if !q.On || !was || len(waiting) == 0 { // the first and the last request
 		s.BeginShutdown(q.On && systemd.Stopping(ctx))
 	}
 	out := api.ServiceEvacuation{APIVersion: api.Version, On: q.On}
 	if q.On {
-		out.Waiting, out.LimitNS = s.toEvacuate(), service.MaxTimeout
+		out.Waiting, out.LimitNS = waiting, service.MaxTimeout
 	}
 	return out, nil
 }

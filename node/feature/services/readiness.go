@@ -101,25 +101,21 @@ func (r *readiness) record(x *service.Service, err error, now env.Boot, differen
 
 // report returns the recent results that have found a problem.
 func (r *readiness) report(now env.Boot) map[string]unready {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	out := map[string]unready{}
-	for name, result := range r.results {
-		if result.Why != "" && now.Sub(result.at) < readinessLife {
-			out[name] = result.unready
-		}
-	}
-	return out
+	return r.recent(now, func(result readinessResult) string { return result.Why })
 }
 
 // differences returns the recent results that have found a harmless difference.
 func (r *readiness) differences(now env.Boot) map[string]unready {
+	return r.recent(now, func(result readinessResult) string { return result.differs })
+}
+
+func (r *readiness) recent(now env.Boot, finding func(readinessResult) string) map[string]unready {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	out := map[string]unready{}
 	for name, result := range r.results {
-		if result.differs != "" && now.Sub(result.at) < readinessLife {
-			out[name] = unready{result.Version, result.differs}
+		if why := finding(result); why != "" && now.Sub(result.at) < readinessLife {
+			out[name] = unready{result.Version, why}
 		}
 	}
 	return out

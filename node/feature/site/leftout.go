@@ -46,6 +46,7 @@ var settingFates = map[string]string{
 	"node.":                        "describes the lost nodes",
 	"nodes.drained":                "describes the lost nodes",
 	"nodes.evacuating":             "describes the lost nodes",
+	"nodes.stopping":               "describes the lost nodes",
 	"nodes.replacing":              "describes the lost nodes",
 	"web.consoles":                 "describes the lost nodes",
 	"placement.rebalance":          "describes the lost replicas",
