@@ -113,6 +113,14 @@ func (o *office) writeFiles(stop <-chan struct{}) {
 	}
 }
 
+// checkShutdowns fails unless each server that has become ready on a node has shut down, or is still running.
+const checkShutdowns = `log=/var/log/mysql/db.log; test -e $log || exit 0
+grep -E 'ready for connections|Shutdown complete|crash recovery' $log | tee /dev/stderr | awk -v running=$(pgrep -cx mariadbd) '
+/crash recovery/ { failed = 1 }
+/ready for connections/ { failed += up; up = 1 }
+/Shutdown complete/ { up = 0 }
+END { exit failed || up != running }'`
+
 // journalReplay matches the kernel's reports that ext4, XFS or GFS2 was not unmounted.
 var journalReplay = regexp.MustCompile(`EXT4-fs \(dm-\d+\): recovery complete|XFS \(dm-\d+\): Starting recovery|gfs2: .*Replaying journal.*|` +
 	`recovering journal`)
@@ -132,9 +140,7 @@ func TestSitePowersOff(t *testing.T) {
 			}
 		})
 		for _, g := range o.nodes {
-			// Each server that has started on a node has shut down, except for the running one.
-			g.MustRun(`log=/var/log/mysql/db.log; test -e $log || exit 0; set -x
-test $(grep -c 'mariadbd: ready for connections' $log) = $(($(grep -c 'mariadbd: Shutdown complete' $log) + $(pgrep -cx mariadbd)))`)
+			g.MustRun(checkShutdowns)
 			if line := journalReplay.FindString(g.Console()); line != "" {
 				t.Fatalf("%s: %s", g.Name(), line)
 			}
