@@ -88,7 +88,7 @@ func newDisks(cfg config.Config, log *zap.Logger) (*disks, error) {
 }
 
 // Attach implements resource.Disks. It retries for a while if the previous node has not released
-// the volume yet.
+// the volume yet, or if no portal answers, as when the nodes of a site boot together.
 func (d *disks) Attach(ctx context.Context, w resource.Disk) error {
 	if _, ok := ctx.Deadline(); !ok {
 		var cancel context.CancelFunc
@@ -96,15 +96,15 @@ func (d *disks) Attach(ctx context.Context, w resource.Disk) error {
 		defer cancel()
 	}
 	wish := hostdisk.Wish{Volume: w.Volume, Mount: w.Mount, Options: w.Options, Mkfs: w.Mkfs, Shared: w.Shared}
-	for end := time.Now().Add(handover); ; {
+	for end := (time.Time{}); ; {
 		_, err := d.attach(ctx, wish)
+		if end.IsZero() {
+			end = time.Now().Add(handover)
+		}
 		if err == nil && w.Mount != "" && !w.Shared {
 			d.grow(ctx, w.Volume)
 		}
-		if err == nil || api.AsError(err).Code != api.CodeRefused || time.Now().After(end) {
-			return err
-		}
-		if host, asked := d.has(ctx, w.Volume); asked != nil || host == "" {
+		if err == nil || time.Now().After(end) || !d.mayPass(ctx, w.Volume, err) {
 			return err
 		}
 		select {
@@ -113,6 +113,15 @@ func (d *disks) Attach(ctx context.Context, w resource.Disk) error {
 			return err
 		}
 	}
+}
+
+// mayPass reports whether the cause of a failed attach may end by itself.
+func (d *disks) mayPass(ctx context.Context, volume string, failure error) bool {
+	if code := api.AsError(failure).Code; code != api.CodeRefused {
+		return code == api.CodeUnreachable
+	}
+	host, err := d.has(ctx, volume)
+	return err == nil && host != ""
 }
 
 // grow grows the filesystem of a volume that was resized while its service was stopped, because the

@@ -80,6 +80,26 @@ func TestAttachGrowsTheFilesystem(t *testing.T) {
 	}
 }
 
+// bootingCluster has no open portal at the first attempt.
+type bootingCluster struct{ cluster }
+
+func (c bootingCluster) Attach(ctx context.Context, q api.DiskAttach) (api.DiskGrant, error) {
+	g, err := c.cluster.Attach(ctx, q)
+	if c.tries == 1 {
+		err = api.Errorf(api.CodeUnreachable, "", "no path is up")
+	}
+	return g, err
+}
+
+func TestAttachWaitsForAPortal(t *testing.T) {
+	t.Parallel()
+	s := &site{}
+	d := &disks{host: s, cluster: bootingCluster{cluster{s}}, owed: t.TempDir()}
+	if err := d.Attach(t.Context(), resource.Disk{Volume: "db"}); err != nil {
+		t.Error(err)
+	}
+}
+
 type cluster struct{ *site }
 
 func (c cluster) Attach(context.Context, api.DiskAttach) (api.DiskGrant, error) {
