@@ -49,6 +49,9 @@ func (s *session) stopTasks(g *group, match func(*task) bool, dismiss bool) (n i
 	var now []*task
 	var waves []func()
 	s.mu.Lock()
+	if !dismiss { // a held command never runs, so only its initiator has a reason to end it
+		s.abortHeld(match)
+	}
 	for _, t := range s.tasks {
 		if !match(t) {
 			continue

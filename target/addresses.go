@@ -13,7 +13,7 @@ import (
 
 // Address is a floating address, which moves between servers together with the volumes of its
 // targets. Its hosts have a single path. They retry a login indefinitely, but many of them fail a
-// command that gets NOT READY. The bound targets therefore reset the session instead (SAFETY §4.18).
+// command that gets NOT READY. The bound targets therefore hold the command instead (SAFETY §4.24).
 type Address struct {
 	Addr netip.Addr
 	// Port is the portal group tag, the target port group and the relative target port at the address.
@@ -27,13 +27,13 @@ type Address struct {
 	Public bool
 	// Closed refuses logins to targets with "service unavailable". Existing sessions continue.
 	Closed bool
-	// Failed lists the volumes that do report NOT READY, because they will not be served soon.
+	// Failed lists the volumes that do report NOT READY, because they are not expected back.
 	Failed []string
 }
 
 var (
 	errAddressMoved = errors.New("the floating address is moving to another node")
-	errNotServedYet = errors.New("the volume is moving or recovering, so the initiator must log in again")
+	errNotServedYet = errors.New("the volume has stopped during a command, so the initiator must log in again")
 )
 
 // setAddresses installs the floating addresses, and drops the sessions whose target port has changed
@@ -77,18 +77,6 @@ func (a *Address) portOf(iqn string) uint16 {
 		return 0
 	}
 	return a.Port
-}
-
-// hidesFailure reports whether the session must be reset instead of getting the outcome o.
-func (t *task) hidesFailure(o *outcome) bool {
-	if o.sense == nil || o.sense.Key != scsi.NotReady || t.lu == nil || mutation.Off(mutation.AddressHidesMove) {
-		return false
-	}
-	if c := o.sense.Code; c != scsi.ASCTransition && c != scsi.ASCStandby && c != scsi.ASCUnavailable {
-		return false
-	}
-	a := t.s.srv.address(t.s.local)
-	return a != nil && slices.Contains(a.Targets, t.s.tgt.iqn) && !slices.Contains(a.Failed, t.lu.volume)
 }
 
 // withAddressGroup adds the port group of the session's floating address, if it has one. That group

@@ -84,20 +84,17 @@ func TestAddressHidesMove(t *testing.T) {
 	a.Closed = true
 	b.apply()
 	gate.standby.Store(true)
-	res, err := reader.tryDo(reader.command(0, scsi.Read(0, 1), nil, 512), nil)
-	if err == nil {
-		t.Fatalf("a read during a move got %+v", res)
-	}
-	data := make([]byte, 512)
-	res, err = writer.tryDo(writer.command(0, scsi.Write(0, 1, false), data, 0), data)
-	if err == nil {
-		t.Fatalf("a write during a move got %+v", res)
-	}
+	reader.send(reader.command(0, scsi.Read(0, 1), nil, 512))
+	writer.sendWrite(0, 1)
+	reader.silent(200 * time.Millisecond)
+	writer.silent(100 * time.Millisecond)
 	if st := dial(t, b.addr()).tryLogin(loginOpt{}); st != iscsi.StatusServiceUnavailable {
 		t.Fatalf("login during a move: %v", st)
 	}
 
 	gate.standby.Store(false)
+	reader.wantStatuses(scsi.StatusBusy)
+	writer.wantStatuses(scsi.StatusBusy)
 	a.Closed, a.Failed = false, []string{b.conf.Targets[0].LUNs[0].Volume}
 	b.apply()
 	c := b.ready(loginOpt{})

@@ -320,6 +320,7 @@ func (c *conn) logout(p *iscsi.LogoutRequest) {
 	s.mu.Unlock()
 	switch {
 	case all:
+		s.discardAllDataOut(func(*task) bool { return true })
 		s.abort(func(*task) bool { return true }, func() {
 			s.handleNexusLoss()
 			s.loggedOut.Store(true)
@@ -329,6 +330,7 @@ func (c *conn) logout(p *iscsi.LogoutRequest) {
 	case x == nil:
 		answer(iscsi.LogoutCIDNotFound)
 	case x == c:
+		s.discardAllDataOut(func(t *task) bool { return t.c == c })
 		s.abort(func(t *task) bool { return t.c == c }, func() {
 			c.queue(response{pdu: resp, last: true})
 			c.kick()

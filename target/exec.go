@@ -131,6 +131,9 @@ func (t *task) check() *outcome {
 	if t.edtl > 0 && t.cdb.Direction() == scsi.DirOut && !t.write {
 		return bad(scsi.Check(scsi.IllegalRequest, scsi.ASCInvalidFieldCDB))
 	}
+	if (t.full || t.missing && t.followsHeld()) && t.mustWait() { // its data is not needed
+		return bad(senseOf(ErrNotReady, cmd.Effect))
+	}
 	if t.full {
 		return &outcome{status: scsi.StatusTaskSetFull}
 	}

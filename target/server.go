@@ -286,3 +286,8 @@ func (s *Server) Close() error {
 	s.wg.Wait()
 	return nil
 }
+
+// HasSessions reports whether an initiator is logged in to a target.
+func (s *Server) HasSessions() bool {
+	return slices.ContainsFunc(s.list(), func(x *session) bool { return x.tgt != nil && !x.hasEnded() })
+}

@@ -63,9 +63,12 @@ type session struct {
 	leaving   bool             // logged out; ends with the connection that sends the response
 	tasks     map[uint32]*task // by initiator task tag
 	immediate int              // tasks among them that came with the I bit
-	expCmdSN  iscsi.Serial
-	maxCmdSN  iscsi.Serial
-	early     map[iscsi.Serial]turn // requests that arrived before their turn
+	// heldCommands wait for their volumes, and are not among tasks.
+	heldCommands heldCommands
+	resets       map[*reset]struct{} // in progress
+	expCmdSN     iscsi.Serial
+	maxCmdSN     iscsi.Serial
+	early        map[iscsi.Serial]turn // requests that arrived before their turn
 	// delivering is set while a reader runs turns in order. Other readers then add their turns to
 	// early and continue reading.
 	delivering bool
@@ -222,7 +225,7 @@ func (s *session) incarnation(u *logicalUnit) Incarnation {
 func (s *session) window() (exp, mx iscsi.Serial) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	free := s.limits.depth - len(s.tasks) + s.immediate - len(s.early)
+	free := s.limits.depth - len(s.tasks) + s.immediate - len(s.early) - max(0, len(s.heldCommands.byTag)-maxHeld)
 	if free < 0 {
 		free = 0
 	}
@@ -439,11 +442,11 @@ func (s *session) add(t *task) (ok, tooMany bool) {
 	if s.ended {
 		return false, false
 	}
-	if s.tasks[t.itt] != nil {
+	if s.tasks[t.itt] != nil || s.heldCommands.byTag[t.itt] != nil {
 		return false, false
 	}
 	if t.immediate {
-		if s.immediate >= maxImmediate {
+		if s.immediate >= maxImmediate || len(s.heldCommands.byTag) >= maxHeld {
 			return false, true
 		}
 		s.immediate++
@@ -558,7 +561,7 @@ func (s *session) end(why error) {
 		c.shut(why)
 		c.releaseBarriers()
 	}
-	s.abort(func(*task) bool { return true }, func() {
+	g := &group{done: func() {
 		s.handleNexusLoss()
 		s.retireStats()
 		s.srv.forget(s) // listed until now, so that a new login of the nexus waits
@@ -566,7 +569,10 @@ func (s *session) end(why error) {
 			s.log.Info("session ended", zap.NamedError("cause", why))
 		}
 		close(s.drained)
-	})
+	}}
+	s.abortInto(g, func(*task) bool { return true })
+	s.cancelResets(g)
+	g.release()
 }
 
 // afterAcks calls done when every connection except c has acknowledged everything sent on it so far

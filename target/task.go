@@ -74,6 +74,7 @@ type task struct {
 	locked  bool
 	counted bool          // charged to its volume's rate limits
 	pooled  bool          // runs on a worker of the pool
+	entered bool          // it has passed the gate, so it may have had an effect
 	alone   bool          // runs synchronously although it could be started; see runsOnReader
 	begun   block.Starter // device that reports its completion, or nil
 	now     env.Boot      // time for Gate.Enter; 0: read the clock in run
@@ -101,6 +102,7 @@ type outcome struct {
 	data   []byte     // data-in
 	buf    *block.Buf // buffer that holds data, or nil
 	moved  uint64     // bytes that the CDB asks for, when more than data holds
+	hold   bool       // the command is held instead, if it can be (held.go)
 }
 
 // maxTransfer is the maximum transfer size of one command in bytes, as advertised in VPD page B0.
@@ -400,7 +402,7 @@ func (t *task) enterUnit(u *logicalUnit, in Incarnation, op Op, now env.Boot) er
 		if t.gone() {
 			return errAborted
 		}
-		if time.Now().After(end) {
+		if time.Now().After(end) || t.followsHeld() {
 			return ErrNotReady
 		}
 		time.Sleep(5 * time.Millisecond)
@@ -440,6 +442,7 @@ func (t *task) run(ctx context.Context) {
 		return
 	}
 
+	t.entered = true
 	// Check again, because a reservation or the write protection may have changed while the command
 	// waited for its data or its range (SAFETY §4).
 	var err error
@@ -621,7 +624,10 @@ func (t *task) finish(o *outcome, r *response) (first, answer bool, ends []func(
 	t.unreserve(t.held)
 	answer = o != nil && (!t.aborted || t.dismissed) && !s.ended
 	// Count the command before the session can end, because its counters are summed then.
-	if answer {
+	if answer && o.hold && t.hold(now) {
+		answer = false
+		t.account(&outcome{status: scsi.StatusBusy}, now)
+	} else if answer {
 		t.c.queue(*r) // under the lock, so that it precedes any reply that reports the task as ended
 		t.account(o, now)
 	} else if t.st != nil {
@@ -679,7 +685,7 @@ func (t *task) runCallbacks(ends []func()) {
 
 // respond finishes a task with a response, unless it was aborted.
 func (t *task) respond(o outcome) {
-	if t.hidesFailure(&o) {
+	if o.hold = o.isLate() && t.s.waitsFor(t.lu); o.hold && t.entered {
 		t.end()
 		t.s.end(errNotServedYet)
 		return

@@ -43,6 +43,10 @@ func (c *conn) taskMgmt(p *iscsi.TaskMgmtRequest) {
 		answer(iscsi.TaskRejected)
 		return
 	}
+	if p.Function == iscsi.FuncAbortTask && s.abortHeldTask(p) {
+		complete()
+		return
+	}
 	var ent *entry
 	switch p.Function {
 	case iscsi.FuncAbortTask, iscsi.FuncAbortTaskSet, iscsi.FuncClearTaskSet, iscsi.FuncLUReset, iscsi.FuncClearACA:
@@ -88,17 +92,26 @@ func (c *conn) taskMgmt(p *iscsi.TaskMgmtRequest) {
 	case iscsi.FuncLUReset:
 		c.srv.clear([]*logicalUnit{ent.lu}, s, p.CmdSN, scsi.ASCDeviceReset, cleared)
 	case iscsi.FuncTargetWarmReset:
+		s.abort(func(t *task) bool { return t.lu == nil && t.state == stateDone && t.precedes(p.CmdSN) }, func() {}) // held
 		c.srv.clear(s.tgt.units(), s, p.CmdSN, scsi.ASCBusReset, cleared)
 	case iscsi.FuncTargetColdReset:
 		// Every session of the target ends, this one last (§11.5.1).
 		tgt := s.tgt
 		c.srv.clear(tgt.units(), s, p.CmdSN, scsi.ASCPowerOnOccurred, func(r iscsi.TaskResp) {
-			answer(r)
+			if r != iscsi.TaskComplete {
+				answer(r)
+				return
+			}
 			for _, x := range c.srv.sessionsOf(tgt) {
 				if x != s {
 					x.end(errColdReset)
 				}
 			}
+			s.mu.Lock()
+			s.leaving = true
+			s.mu.Unlock()
+			c.queue(response{pdu: &iscsi.TaskMgmtResponse{Response: r, ITT: p.ITT}, last: true})
+			c.kick()
 		})
 	case iscsi.FuncClearACA:
 		answer(iscsi.TaskFunctionNotSupported) // NormACA is 0: there is never an ACA
@@ -133,6 +146,10 @@ func (s *session) discardAllDataOut(match func(*task) bool) {
 // sent after CmdSN sn. It calls done when those tasks have ended, or with a rejection if a primary has
 // not confirmed that. code is the unit attention, and tells a reset from CLEAR TASK SET.
 func (s *Server) clear(us []*logicalUnit, by *session, sn iscsi.Serial, code scsi.ASC, done func(iscsi.TaskResp)) {
+	ctx, finished := by.beginReset()
+	if ctx.Err() != nil {
+		return
+	}
 	var failed atomic.Bool
 	g := &group{done: func() {
 		if failed.Load() {
@@ -141,15 +158,19 @@ func (s *Server) clear(us []*logicalUnit, by *session, sn iscsi.Serial, code scs
 			done(iscsi.TaskComplete)
 		}
 	}}
+	requests := &group{done: finished}
+	defer requests.release()
 	own := func(t *task) bool { return slices.Contains(us, t.lu) && t.precedes(sn) }
 	by.discardAllDataOut(own)
 	by.abortInto(g, own)
 	for _, u := range us {
 		s.clearUnit(g, u, by, code)
 		g.hold()
+		requests.hold()
 		s.wg.Go(func() { // can be slow in a cluster; do not block the reader
 			defer g.release()
-			if err := s.clearCluster(u, by, code); err != nil {
+			defer requests.release()
+			if err := s.clearCluster(ctx, u, by, code); err != nil {
 				failed.Store(true)
 				by.log.Warn("rejecting a task management request because the volume's primary has not confirmed it",
 					zap.String("volume", u.volume), zap.Error(err))
@@ -157,6 +178,49 @@ func (s *Server) clear(us []*logicalUnit, by *session, sn iscsi.Serial, code scs
 		})
 	}
 	g.release()
+}
+
+// reset is a reset or a CLEAR TASK SET that may still affect other sessions.
+type reset struct {
+	cancel context.CancelFunc
+	ends   []func() // guarded by session.mu
+}
+
+// beginReset registers a reset of the session. The end of the session cancels the context, and then waits for
+// the call of finished, so that no reset of a fenced or replaced session takes effect later.
+func (s *session) beginReset() (ctx context.Context, finished func()) {
+	ctx, cancel := context.WithCancel(context.Background())
+	r := &reset{cancel: cancel}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.ended {
+		cancel()
+		return ctx, func() {}
+	}
+	if s.resets == nil {
+		s.resets = map[*reset]struct{}{}
+	}
+	s.resets[r] = struct{}{}
+	return ctx, func() {
+		cancel()
+		s.mu.Lock()
+		delete(s.resets, r)
+		s.mu.Unlock()
+		for _, f := range r.ends {
+			f()
+		}
+	}
+}
+
+// cancelResets cancels the resets of a session that has ended, and makes g wait for them.
+func (s *session) cancelResets(g *group) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for r := range s.resets {
+		g.hold()
+		r.ends = append(r.ends, g.release)
+		r.cancel()
+	}
 }
 
 // clearUnit dismisses the tasks of all sessions except by, which may be nil, and queues the unit
@@ -182,9 +246,12 @@ func (s *Server) clearUnit(g *group, u *logicalUnit, by *session, code scsi.ASC)
 }
 
 // clearCluster clears the tasks on the unit's primary. A reset then releases a RESERVE.
-func (s *Server) clearCluster(u *logicalUnit, by *session, code scsi.ASC) (err error) {
+func (s *Server) clearCluster(ctx context.Context, u *logicalUnit, by *session, code scsi.ASC) (err error) {
 	if r, ok := u.res.(Replicated); ok {
-		err = r.ClearPrimary(context.Background(), code)
+		err = r.ClearPrimary(ctx, code)
+	}
+	if ctx.Err() != nil {
+		return ctx.Err()
 	}
 	if code == scsi.ASCCommandsCleared {
 		return err

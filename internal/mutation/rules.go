@@ -102,7 +102,7 @@ const (
 	// AddressResetsFirst closes the sessions at a floating address before the node drops the address
 	// (SAFETY §4).
 	AddressResetsFirst Rule = "address-resets-first"
-	// AddressHidesMove makes a floating address refuse logins and reset sessions, instead of
+	// AddressHidesMove makes a floating address refuse logins and hold commands, instead of
 	// reporting errors, while its volumes move (SAFETY §4).
 	AddressHidesMove Rule = "address-hides-move"
 	// AddressExpires makes the kernel remove a floating address that its worker no longer renews

@@ -5,7 +5,6 @@ import (
 	"maps"
 	"net/netip"
 	"slices"
-	"time"
 
 	"github.com/blockhouse-san/blockhouse/internal/env"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
@@ -15,15 +14,6 @@ import (
 
 // This file decides what a node does with each floating address. takeover.go carries that out.
 
-// An address that could serve some volumes waits only so long for the others, so that one dead volume
-// does not block them all (SAFETY §4.18).
-const (
-	// groupPatience applies to a volume of which the holder has a replica.
-	groupPatience = 30 * time.Second
-	// reunionPatience applies to the other volumes. It lets the leader move the group to a better node.
-	reunionPatience = 10 * time.Second
-)
-
 // addressPlan is the decision about one floating address in one round.
 type addressPlan struct {
 	conf target.Address
@@ -31,19 +21,6 @@ type addressPlan struct {
 	keep, take bool
 	// gates holds the gates of the volumes that this node serves at the address.
 	gates []*VolumeGate
-}
-
-// addressPlanner derives the plans from the records and the local replicas.
-type addressPlanner struct {
-	waits map[string]volumeWait // for each volume of a group
-}
-
-// volumeWait is the state of an address's wait for one volume. It is zero while the holder serves the volume.
-type volumeWait struct {
-	// since is when the volume began to hold up other volumes, or 0 if it holds up none.
-	since env.Boot
-	// failed is set if the address has stopped waiting. It stays set when the rest of the group moves.
-	failed bool
 }
 
 // floatingAddresses returns the floating addresses, each with the node on which it was configured as a
@@ -131,14 +108,13 @@ type localVolume struct {
 	handing bool
 }
 
-// plan returns the plans of all floating addresses, sorted by address.
-func (p *addressPlanner) plan(want *desired, gate string, now env.Boot, local func(id string) localVolume) []addressPlan {
-	homes, waited := want.floatingAddresses(), p.waits
-	p.waits = map[string]volumeWait{}
+// planAddresses returns the plans of all floating addresses, sorted by address.
+func planAddresses(want *desired, gate string, now env.Boot, local func(id string) localVolume) []addressPlan {
+	homes := want.floatingAddresses()
 	byAddress := map[string]addressPlan{}
 	for _, g := range want.storage.Groups() {
 		first, _ := netip.ParseAddr(g.Addresses[0])
-		x := p.planGroup(want, groupHolder(want, g.Volumes, homes[first]), g.Volumes, groupRound{now, gate == "serving", waited, local})
+		x := planGroup(want, groupHolder(want, g.Volumes, homes[first]), g.Volumes, now, local)
 		for _, text := range g.Addresses {
 			byAddress[text] = x
 		}
@@ -161,78 +137,30 @@ func (p *addressPlanner) plan(want *desired, gate string, now env.Boot, local fu
 	return out
 }
 
-// groupRound holds the inputs that all groups of a round share.
-type groupRound struct {
-	now    env.Boot
-	leased bool                  // this node has its lease, so its records are current
-	waited map[string]volumeWait // addressPlanner.waits of the previous round
-	local  func(id string) localVolume
-}
-
-// planGroup returns the plan for the addresses of a group, which the given node should hold.
-func (p *addressPlanner) planGroup(want *desired, node string, volumes []string, r groupRound) addressPlan {
-	mine := node == want.node
-	x := addressPlan{keep: mine, take: mine}
-	var missing []string
-	usable := false // the address could serve a volume now
+// planGroup returns the plan for the addresses of a group, which the given node should hold. The addresses open
+// with the first volume that they can serve, and the target holds the commands for the others (SAFETY §4.18).
+func planGroup(want *desired, node string, volumes []string, now env.Boot, local func(id string) localVolume) addressPlan {
+	x := addressPlan{keep: node == want.node}
+	var destinations, elsewhere []string // of the served volumes that will leave, and the nodes of the others
 	for _, id := range volumes {
-		rec := want.storage.Volumes[id]
-		if rec == nil || rec.State != fsmstorage.Ready || rec.Withheld() {
-			x.conf.Failed = append(x.conf.Failed, id)
-			continue
-		}
-		v := r.local(id)
-		served := rec.Config.Primary == want.node && v.gate != nil && !v.handing && v.gate.admitsWrites(r.now)
-		if served {
-			x.gates = append(x.gates, v.gate)
-		}
-		if rec.Config.Primary == node && (served || !mine) {
-			p.waits[id], usable = volumeWait{}, r.leased
-		} else {
-			missing = append(missing, id)
-		}
-	}
-
-	// A worker that has just started, or a group that is new, cannot tell which volumes hosts are using.
-	established := slices.ContainsFunc(volumes, func(id string) bool {
-		_, known := r.waited[id]
-		return known
-	})
-	for _, id := range missing {
-		rec := want.storage.Volumes[id]
-		w, known := r.waited[id]
+		rec, v := want.storage.Volumes[id], local(id)
 		switch {
-		case w.failed:
-		case !usable: // giving up would free no other volume, and would only fail the I/O of this one
-			w.since = 0
-		case !known && established:
-			w.failed = true // no host has used the volume at this address, so it must not hold up the others
-		default:
-			w.since = cmp.Or(w.since, r.now)
-			w.failed = r.now.Sub(w.since) >= patienceFor(want, rec, node)
-		}
-		p.waits[id] = w
-		if w.failed {
+		case rec == nil || rec.State == fsmstorage.Removing || rec.Withheld():
 			x.conf.Failed = append(x.conf.Failed, id)
-			continue
-		}
-		x.take = false
-		if rec.Config.Primary == want.node && prefersOtherNode(want, rec) {
+		case rec.Config.Primary != want.node || v.gate == nil:
+			elsewhere = append(elsewhere, rec.Config.Primary)
+		case (v.handing || v.gate.handsOver()) && prefersOtherNode(want, rec):
 			x.keep = false // a planned move has begun
+		case rec.State == fsmstorage.Ready && !v.handing && v.gate.admitsWrites(now):
+			x.gates = append(x.gates, v.gate)
+			if prefersOtherNode(want, rec) {
+				destinations = append(destinations, rec.Config.Preferred)
+			}
 		}
 	}
+	halfMoved := slices.ContainsFunc(destinations, func(to string) bool { return slices.Contains(elsewhere, to) })
+	x.take = x.keep && !halfMoved && (len(x.gates) > 0 || len(x.conf.Failed) == len(volumes))
 	return x
-}
-
-// patienceFor returns how long a volume may hold up the other volumes of an address on the given node.
-func patienceFor(want *desired, rec *fsmstorage.Volume, node string) time.Duration {
-	switch {
-	case rec.Shown(node):
-		return groupPatience
-	case slices.ContainsFunc(rec.Config.ISR, want.isActive):
-		return reunionPatience
-	}
-	return 0 // neither this node nor another one can serve the volume
 }
 
 // prefersOtherNode reports whether a record requests a handover to a node that could take the volume.

@@ -18,12 +18,11 @@ import (
 
 // groupBench plans the address of one group on n1, in a cluster of three nodes.
 type groupBench struct {
-	t       *testing.T
-	want    *desired
-	gates   map[string]*VolumeGate
-	planner addressPlanner
-	gate    string
-	now     env.Boot
+	t     *testing.T
+	want  *desired
+	gates map[string]*VolumeGate
+	gate  string
+	now   env.Boot
 }
 
 func newGroupBench(t *testing.T) *groupBench {
@@ -51,7 +50,7 @@ func (b *groupBench) set(id, primary, preferred string, access Access) *fsmstora
 
 func (b *groupBench) check(when string, keep, take bool, failed ...string) {
 	b.t.Helper()
-	p := b.planner.plan(b.want, b.gate, b.now, func(id string) localVolume { return localVolume{gate: b.gates[id]} })[0]
+	p := planAddresses(b.want, b.gate, b.now, func(id string) localVolume { return localVolume{gate: b.gates[id]} })[0]
 	if p.keep != keep || p.take != take || p.conf.Closed == take || !slices.Equal(p.conf.Failed, failed) {
 		b.t.Errorf("%s: %+v, want keep %v, take %v and the failed volumes %v", when, p, keep, take, failed)
 	}
@@ -66,7 +65,7 @@ func TestAddressFollowsItsGroup(t *testing.T) {
 	set("b", "n1", "", Serving)
 	check("the group is served", true, true)
 	set("c", "n2", "", Standby)
-	check("a volume joins the group on another node", true, true, "c")
+	check("a volume joins the group on another node", true, true)
 	set("c", "n1", "", Serving)
 	check("the group is united", true, true)
 	set("a", "n1", "n2", Serving)
@@ -74,38 +73,22 @@ func TestAddressFollowsItsGroup(t *testing.T) {
 	b.gates["a"].Hold(true)
 	check("a handover begins", false, false)
 	set("a", "n2", "", Standby)
+	set("b", "n1", "n2", Serving)
 	check("one volume has moved", true, false)
 	set("b", "n2", "", Standby)
 	set("c", "n2", "", Standby)
 	check("the group has moved", false, false)
 
-	b.now = b.now.Add(time.Hour)
-	check("the group stays away", false, false)
+	set("a", "n1", "", Transition)
+	set("b", "n1", "", Transition)
+	set("c", "n1", "n2", Transition)
+	check("no volume is served", true, false)
 	set("a", "n1", "", Serving)
-	set("b", "n1", "", Serving)
-	set("c", "n1", "", Transition)
-	check("a volume recovers", true, false)
-	b.now = b.now.Add(groupPatience)
-	check("a volume does not recover", true, true, "c")
-	set("c", "n1", "", Serving)
-	check("the volume has recovered", true, true)
-}
-
-// An outage of the whole group does not use up the time for which the address waits for a volume.
-func TestAddressWaitsAfterALongOutage(t *testing.T) {
-	t.Parallel()
-	b := newGroupBench(t)
-	b.set("a", "n1", "", Transition)
-	b.set("b", "n3", "", Standby)
-	for _, b.gate = range []string{"shut", "serving"} {
-		b.check("no volume is served", true, false)
-		b.now = b.now.Add(time.Hour)
-		b.check("no volume has been served for an hour", true, false)
-	}
-	b.set("a", "n1", "", Serving)
-	b.check("the first volume recovers", true, false)
-	b.set("b", "n1", "", Serving)
-	b.check("the second volume recovers", true, true)
+	check("the first volume has recovered", true, true)
+	set("c", "n1", "", Standby).State = fsmstorage.Removing
+	check("a volume is not expected back", true, true, "c")
+	b.gate = "orphaned"
+	check("the node has no lease", true, false, "c")
 }
 
 func TestNewVolumeDoesNotAttractTheAddress(t *testing.T) {
@@ -114,7 +97,7 @@ func TestNewVolumeDoesNotAttractTheAddress(t *testing.T) {
 	b.set("a", "n2", "", Standby)
 	b.check("the group is on n2", false, false)
 	b.set("b", "n1", "", Serving)
-	b.check("a newer volume joins on n1", false, false, "b")
+	b.check("a newer volume joins on n1", false, false)
 }
 
 func TestNewVolumeDoesNotCloseTheAddress(t *testing.T) {
@@ -123,7 +106,7 @@ func TestNewVolumeDoesNotCloseTheAddress(t *testing.T) {
 	b.set("a", "n1", "", Serving)
 	b.check("the group is served", true, true)
 	b.set("b", "n1", "", Transition)
-	b.check("a new volume is not open yet", true, true, "b")
+	b.check("a new volume is not open yet", true, true)
 	b.set("b", "n1", "", Serving)
 	b.check("the new volume is open", true, true)
 }
@@ -139,7 +122,7 @@ func TestReturningNodeLeavesTheAddressToItsHosts(t *testing.T) {
 	b = newGroupBench(t)
 	b.set("a", "n1", "", Serving)
 	b.set("b", "n2", "", Standby)
-	b.check("a new worker finds a split group", true, false)
+	b.check("a new worker finds a split group", true, true)
 }
 
 func TestAddressHasThePortsOfAllNodes(t *testing.T) {
@@ -165,15 +148,12 @@ func TestAddressLeavesAnUnreplicatedVolumeBehind(t *testing.T) {
 		b.set("a", "n1", "", Serving)
 		if lost {
 			b.want.members.Members["n3"].Status = members.Fenced
-		} else {
-			b.check("the group may return to n3", true, false)
-			b.now = b.now.Add(reunionPatience)
 		}
-		b.check("only n3 has the volume", true, true, "b")
+		b.check("only n3 has the volume", true, true)
 		b.set("a", "n1", "", Transition)
-		b.check("the other volume pauses", true, false, "b")
+		b.check("the other volume pauses", true, false)
 		b.set("a", "n1", "", Serving)
-		b.check("the other volume continues", true, true, "b")
+		b.check("the other volume continues", true, true)
 	}
 }
 

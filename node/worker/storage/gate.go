@@ -272,6 +272,9 @@ func (g *VolumeGate) Suspend(on bool) { g.suspended.Store(on) }
 // Hold is like Suspend, for a handover. The hold lasts until a non-serving role is installed.
 func (g *VolumeGate) Hold(on bool) { g.held.Store(on) }
 
+// handsOver reports whether a handover has stopped the volume's commands.
+func (g *VolumeGate) handsOver() bool { return g.held.Load() || g.role.Load().Handing }
+
 // drain waits until no command is inside the gate, for at most limit.
 func (g *VolumeGate) drain(ctx context.Context, limit time.Duration) {
 	t := time.NewTimer(limit)

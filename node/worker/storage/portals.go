@@ -21,7 +21,6 @@ import (
 type portalFeature struct {
 	*worker
 	takeovers takeovers
-	planner   addressPlanner
 	plans     []addressPlan                // of the current round
 	last      atomic.Pointer[[]api.Portal] // portal states after the last round
 }
@@ -33,7 +32,7 @@ func (w *portalFeature) configure(want *desired, file []netip.AddrPort, c *targe
 		}
 	}
 	c.Refuse = w.takeovers.refused()
-	w.plans = w.planner.plan(want, w.round.gate, w.clock.Now(), w.localVolume)
+	w.plans = planAddresses(want, w.round.gate, w.clock.Now(), w.localVolume)
 	for i := range w.plans {
 		c.Addresses = append(c.Addresses, w.plans[i].conf)
 		listenOnFloating(w.plans[i].conf.Addr, file, c)
