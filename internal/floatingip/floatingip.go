@@ -45,10 +45,17 @@ func family(a netip.Addr) int {
 // Carrier returns an error unless the interface for the address is up and has a link.
 func (on Link) Carrier(a netip.Addr) error {
 	l, err := on.Interface(a)
-	if err == nil && l.Attrs().RawFlags&unix.IFF_LOWER_UP == 0 {
-		err = fmt.Errorf("interface %s has no carrier", l.Attrs().Name)
+	if err != nil {
+		return err
 	}
-	return err
+	if !hasCarrier(l) {
+		return fmt.Errorf("interface %s has no carrier", l.Attrs().Name)
+	}
+	all, err := netlink.LinkList()
+	if err != nil {
+		return fmt.Errorf("list interfaces: %w", err)
+	}
+	return checkUplinks(l, all)
 }
 
 // The number of probes that Take sends, and how long it waits for a reply to each. On one network

@@ -6,9 +6,11 @@ import (
 	"net"
 	"net/netip"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/vishvananda/netlink"
+	"golang.org/x/sys/unix"
 )
 
 // ErrNoNetwork means that this machine has no interface that can take the address.
@@ -60,4 +62,32 @@ func onNetwork(l netlink.Link, a netip.Addr) (bool, error) {
 		ones, bits := x.Mask.Size()
 		return ones < bits && x.Contains(a.AsSlice())
 	}), nil
+}
+
+func hasCarrier(l netlink.Link) bool { return l.Attrs().RawFlags&unix.IFF_LOWER_UP != 0 }
+
+// checkUplinks returns an error if an interface is a bridge, or a VLAN of one, whose physical ports all lack a
+// carrier. The ports of its guests keep the carrier of the bridge itself.
+func checkUplinks(l netlink.Link, all []netlink.Link) error {
+	bridge := l.Attrs().Index
+	if l.Type() == "vlan" {
+		bridge = l.Attrs().ParentIndex
+	}
+	if !slices.ContainsFunc(all, func(x netlink.Link) bool { return x.Attrs().Index == bridge && x.Type() == "bridge" }) {
+		return nil
+	}
+	var dead []string
+	for _, port := range all {
+		switch {
+		case port.Attrs().MasterIndex != bridge || !slices.Contains([]string{"device", "bond", "team", "vlan"}, port.Type()):
+		case hasCarrier(port):
+			return nil
+		default:
+			dead = append(dead, port.Attrs().Name)
+		}
+	}
+	if len(dead) > 0 {
+		return fmt.Errorf("interface %s has no carrier on its uplink %s", l.Attrs().Name, strings.Join(dead, ", "))
+	}
+	return nil
 }

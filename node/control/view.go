@@ -86,6 +86,7 @@ func (m *member) view(ctx context.Context) status.View {
 	}
 	readState(&p, m.cluster)
 	if !p.Stale {
+		m.cluster.Read(func(v machines.View) { p.FencesPrograms = status.FencesPrograms(v) })
 		p.Disks = map[string]*api.QuorumDisk{}
 		for _, r := range p.Members.List() {
 			l := p.Leases[r.Name]

@@ -103,7 +103,7 @@ func (t *Planner) followHosts(now env.Boot, volumes []*storage.Volume, nodes []S
 	}
 	for _, c := range t.paths.rank(v, nodes) {
 		regains := slices.ContainsFunc(c.regained, func(name string) bool { return slices.Contains(cutOff, name) })
-		if c.Node == v.Config.Primary || !regains || len(c.Stranded) > 0 ||
+		if c.Node == v.Config.Primary || !regains || c.rescueStrands() ||
 			(len(c.Absent) > 0 || slices.ContainsFunc(c.Unreadable, t.paths.isInUse)) && !t.paths.rescues(&c, volumes) {
 			continue
 		}

@@ -1,6 +1,7 @@
 package placement
 
 import (
+	"net"
 	"net/netip"
 	"slices"
 
@@ -67,7 +68,9 @@ func (p *Paths) silentLinks(ip string, linked []string, reports map[string]LinkR
 			return x.From == "takeover" && x.Address == ip && x.State == "open"
 		}):
 			holders = append(holders, node)
-			reached = reached || slices.ContainsFunc(l.Sessions, func(s api.Session) bool { return ipOf(s.Local) == ip })
+			reached = reached || slices.ContainsFunc(l.Sessions, func(s api.Session) bool {
+				return ipOf(s.Local) == ip && !p.isLocal(node, &s)
+			})
 		case answered:
 			reached = true
 		case probed:
@@ -94,10 +97,20 @@ func ipOf(endpoint string) string {
 	return at.Addr().Unmap().String()
 }
 
-// portBlocked reports whether a node has no session, and probes confirm that its portals are
+// isLocal reports whether a session on a node comes from that node itself, and so proves nothing about its links.
+func (p *Paths) isLocal(node string, s *api.Session) bool {
+	from, r := ipOf(s.Address), p.view.Members.Members[node]
+	if from == "" || r == nil || net.ParseIP(from).IsLoopback() { // several nodes and hosts may share one machine
+		return false
+	}
+	own := append(r.LoginAddresses(), s.Local, r.Addresses.Raft)
+	return from == r.Addresses.Alt || slices.ContainsFunc(own, func(endpoint string) bool { return ipOf(endpoint) == from })
+}
+
+// portBlocked reports whether a node has no session from another machine, and probes confirm that its portals are
 // unreachable. A probe counts only if the link of the probing node is not in doubt itself.
 func (p *Paths) portBlocked(node string, reports map[string]LinkReport) bool {
-	if len(p.view.Leases[node].Sessions) > 0 {
+	if slices.ContainsFunc(p.view.Leases[node].Sessions, func(s api.Session) bool { return !p.isLocal(node, &s) }) {
 		return false
 	}
 	return slices.ContainsFunc(p.failedProbers(node), func(prober string) bool {

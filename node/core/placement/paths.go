@@ -33,6 +33,7 @@ type login struct {
 	from     string // the host's IP address if the session uses a floating address
 	luns     []int  // the LUNs that the session has addressed; empty if there are none
 	floating bool   // the session uses a floating address
+	local    bool   // the host runs on the node
 
 	transferred                    bool // the session has read or written data
 	standbyRepeated, standbyFailed bool // see api.Session
@@ -54,8 +55,9 @@ type host struct {
 	// session for each disk, and all of them have the same initiator name.
 	using []string
 	// seeks is set if one of the sessions has sent a command to the volume.
-	seeks bool
-	known []string // the nodes at which the host has logged in before
+	seeks  bool
+	runsOn string   // the node on which the host is known to run, or ""
+	known  []string // the nodes at which the host has logged in before
 	// uses is set if the host is known to use the volume, and not only other LUNs of the target.
 	uses bool
 	// attached is set if the host has attached the volume as a disk, so it logs in to new replicas.
@@ -122,9 +124,9 @@ func (p *Paths) addSession(node string, s *api.Session) {
 	if p.view.Storage.Targets[s.Target] == nil { // a discovery session, or the target was just deleted
 		return
 	}
-	l := login{node: node, luns: s.LUNs, floating: p.floating[ipOf(s.Local)],
+	l := login{node: node, luns: s.LUNs, floating: p.floating[ipOf(s.Local)], local: p.isLocal(node, s),
 		transferred: s.ReadBytes+s.WriteBytes > 0, standbyRepeated: s.StandbyRepeated, standbyFailed: s.StandbyFailed}
-	if l.floating {
+	if l.floating && !p.floating[ipOf(s.Address)] { // a guest on the holder has the floating address as its source
 		l.from = ipOf(s.Address)
 	}
 	if p.logins[s.Target] == nil {
@@ -191,6 +193,9 @@ func newHost(v *storage.Volume, initiator string) *host {
 // addLogin adds a session with a target in which the volume has the number lun.
 func (h *host) addLogin(l *login, lun int, grouped bool) {
 	h.live, h.fixed = append(h.live, l.node), h.fixed || !l.floating
+	if l.local {
+		h.runsOn = l.node
+	}
 	if len(l.luns) == 0 || l.addressed(lun) {
 		h.using, h.floats = append(h.using, l.node), h.floats || l.floating
 		h.seeks = h.seeks || l.addressed(lun)

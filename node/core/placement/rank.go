@@ -28,14 +28,16 @@ type Candidate struct {
 	// LastResort is set if the node is drained.
 	LastResort bool
 
-	unlinked  bool     // the node has no working link for any floating address of the group
-	unfilled  int      // the number of clones that need an unavailable source on the node, whatever their primary needs
-	regained  []string // the hosts that have lost the current primary, and reach the node
-	suspect   bool     // probes suggest that the hosts behind a floating address cannot reach the node
-	slow      bool     // the node's disk is slow for a volume of the group, or its portals lose packets
-	present   int      // grows with the volumes that the node serves already or is about to serve
-	unknownTo int      // the number of hosts that have never logged in to the node
-	primaries int
+	unlinked      bool     // the node has no working link for any floating address of the group
+	unfilled      int      // the number of clones that need an unavailable source on the node, whatever their primary needs
+	regained      []string // the hosts that have lost the current primary, and reach the node
+	guests        []string // those of Stranded that run on the current primary
+	regainsRemote bool     // one of regained does not run on the node
+	suspect       bool     // probes suggest that the hosts behind a floating address cannot reach the node
+	slow          bool     // the node's disk is slow for a volume of the group, or its portals lose packets
+	present       int      // grows with the volumes that the node serves already or is about to serve
+	unknownTo     int      // the number of hosts that have never logged in to the node
+	primaries     int
 }
 
 // compare returns a negative number if a is the better primary. This is the only order in which primaries
@@ -70,6 +72,12 @@ func falseFirst(a, b bool) int {
 // harmless reports whether the leader may move a primary to the node although nothing forces it to.
 func (a *Candidate) harmless() bool {
 	return len(a.Absent) == 0 && len(a.Stranded) == 0 && !a.LastResort
+}
+
+// rescueStrands reports whether a move that follows hosts would lose one. A host on the primary itself must not
+// keep the volume from the hosts that reach the node over the network.
+func (a *Candidate) rescueStrands() bool {
+	return len(a.Stranded) > len(a.guests) || len(a.Stranded) > 0 && !a.regainsRemote
 }
 
 // improves reports whether the node is fit for a move that only improves performance.
@@ -146,8 +154,12 @@ func (a *Candidate) addHost(h *host, primary string) {
 	case h.dependsOn(primary) && !h.reaches(a.Node) && !mutation.Off(mutation.MoveStrandsNoHost):
 		add(&a.Stranded)
 		a.NoLink = a.NoLink || h.address
+		if h.runsOn == primary {
+			add(&a.guests)
+		}
 	case h.uses && !h.forced && h.misses(primary) && slices.Contains(h.using, a.Node):
 		add(&a.regained)
+		a.regainsRemote = a.regainsRemote || h.runsOn != a.Node
 	}
 	if h.address {
 		a.suspect = a.suspect || len(h.using) > 0 && !slices.Contains(h.using, a.Node)

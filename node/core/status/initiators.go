@@ -9,11 +9,38 @@ import (
 	"strings"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/clvm/lockd"
 	"github.com/blockhouse-san/blockhouse/iscsi"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/lockspace"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
 	"github.com/blockhouse-san/blockhouse/node/core/lease"
 	"github.com/blockhouse-san/blockhouse/node/core/localnode"
+	"github.com/blockhouse-san/blockhouse/service/resource"
 )
+
+// FencesPrograms returns the set of nodes whose fence must also cover the initiators outside their kernel. Such a
+// node runs a service that may start any program, or has a program that relies on a cluster lock or a claim. Elsewhere,
+// those initiators are guests, which must be able to log in from another node after a fence (SAFETY §3.25).
+func FencesPrograms(v machines.View) map[string]bool {
+	nodes, locks := map[string]bool{}, v.Locks.State()
+	for _, x := range v.Services.State().Services {
+		if x.Owner != nil && !resource.Contained(&x.Spec) {
+			nodes[x.Owner.Node] = true
+		}
+	}
+	for name, space := range locks.Spaces {
+		if own, isOwn := lockspace.OwnName(name); isOwn && !strings.HasPrefix(own, lockd.Space("")) {
+			for _, node := range space.Members() {
+				nodes[node] = true
+			}
+		}
+	}
+	for _, c := range locks.Claims {
+		nodes[c.Node] = nodes[c.Node] || c.Kind == lockspace.Tool
+	}
+	return nodes
+}
 
 // UnknownInitiators returns, by node, the initiator names of the sessions from the node's addresses
 // that are neither the node's own name nor one that it has reported.
@@ -47,11 +74,13 @@ func UnknownInitiators(nodes []api.Node, all *members.State, leases map[string]l
 	return names
 }
 
-// unknownInitiatorProblems reports the nodes that have a session which target-level fencing would not close.
-func unknownInitiatorProblems(nodes []api.Node, all *members.State, leases map[string]lease.Seen) (out problems) {
+// unknownInitiatorProblems reports the nodes that have a session which target-level fencing would not close,
+// although it must. fencesPrograms is the result of FencesPrograms.
+func unknownInitiatorProblems(nodes []api.Node, all *members.State, leases map[string]lease.Seen,
+	fencesPrograms map[string]bool) (out problems) {
 	names := UnknownInitiators(nodes, all, leases)
 	for _, n := range nodes {
-		if len(names[n.Name]) == 0 {
+		if len(names[n.Name]) == 0 || !fencesPrograms[n.Name] {
 			continue
 		}
 		blocks := "fencing blocks only " + n.Initiator
@@ -63,7 +92,7 @@ func unknownInitiatorProblems(nodes []api.Node, all *members.State, leases map[s
 			Cause: fmt.Sprintf("%s is logged in as %s, but %s",
 				n.Name, strings.Join(slices.Sorted(maps.Keys(names[n.Name])), ", "), blocks),
 			Action: "set InitiatorName=" + cmp.Or(n.Initiator, "IQN") + " in /etc/iscsi/initiatorname.iscsi on " + n.Name +
-				", restart iscsid and log in again"})
+				", restart iscsid and log in again; give a program with its own initiator, such as QEMU, the same name"})
 	}
 	return out
 }

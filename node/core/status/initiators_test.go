@@ -30,8 +30,12 @@ func TestUnknownInitiators(t *testing.T) {
 		{"a host that is not a node", "192.0.2.9:50000", "iqn.1993-08.org.debian:01:abc", false},
 		{"several nodes on one machine", "127.0.0.3:50000", "iqn.1993-08.org.debian:01:abc", false},
 	} {
-		got := unknownInitiatorProblems(nodes, all, map[string]lease.Seen{
-			"n1": {Renewal: lease.Renewal{Sessions: []api.Session{{Address: c.address, Initiator: c.initiator}}}}})
+		leases := map[string]lease.Seen{
+			"n1": {Renewal: lease.Renewal{Sessions: []api.Session{{Address: c.address, Initiator: c.initiator}}}}}
+		if got := unknownInitiatorProblems(nodes, all, leases, nil); len(got) > 0 {
+			t.Errorf("%s is a problem although no fence must cover it: %+v", c.what, got)
+		}
+		got := unknownInitiatorProblems(nodes, all, leases, map[string]bool{"n2": true, "n3": true})
 		var want []wantProblem
 		if c.want {
 			want = append(want, degraded(api.ProblemNodeUnknownInitiator, "n2", ""))

@@ -59,6 +59,8 @@ type View struct {
 	Stopping map[string]bool
 	// Standby is the set of nodes that an operator has put in standby.
 	Standby map[string]bool
+	// FencesPrograms is the result of the function with that name. It is set only on the leader.
+	FencesPrograms map[string]bool
 	// NodeLabels holds the labels of each node, by node name.
 	NodeLabels map[string]api.Labels
 	// Replacements describes the lost nodes that an operator is replacing.
@@ -172,7 +174,7 @@ func problemsOf(p View, s *api.Status) []api.Problem {
 	for _, l := range [][]api.Problem{
 		ownClockProblem(p),
 		p.Admission.Problems,
-		unknownInitiatorProblems(s.Nodes, p.Members, p.Leases),
+		unknownInitiatorProblems(s.Nodes, p.Members, p.Leases, p.FencesPrograms),
 		sharedInitiatorProblems(p.Members),
 		noQuorumProblems(p, s),
 		resetProblems(p),

@@ -226,7 +226,9 @@ func (k *addressKeeper) step(ctx context.Context, goal *takeoverGoal) error {
 		return k.take(ctx, goal)
 	case k.leftover:
 		err := floatingip.Drop(k.addr)
-		k.leftover = err != nil
+		if k.leftover = err != nil; err == nil {
+			k.resetClients(false)
+		}
 		return err
 	}
 	return nil
@@ -247,6 +249,7 @@ func (k *addressKeeper) take(ctx context.Context, goal *takeoverGoal) error {
 	}
 	k.held, k.leftover, k.announceAt = true, false, k.w.clock.Now().Add(floatingip.AnnounceInterval)
 	k.log.Info("took over a floating portal address")
+	k.resetClients(true)
 	if goal.reset {
 		s.mu.Lock()
 		k.state.moves = append(k.state.moves, k.w.clock.Now())
@@ -291,6 +294,7 @@ func (k *addressKeeper) release(ctx context.Context) error {
 	k.held = false
 	k.log.Info("released a floating portal address")
 	k.w.wg.Go(func() {
+		defer k.resetClients(false)
 		defer notify()
 		ctx, cancel := context.WithTimeout(ctx, successorWait)
 		defer cancel()
@@ -301,6 +305,16 @@ func (k *addressKeeper) release(ctx context.Context) error {
 		}
 	})
 	return nil
+}
+
+// resetClients makes the initiators on this node reconnect after the address has arrived here or has left.
+func (k *addressKeeper) resetClients(arrived bool) {
+	if has, err := floatingip.Has(k.addr); err != nil || has != arrived { // the address has moved again
+		return
+	}
+	if err := floatingip.ResetClients(k.addr, arrived); err != nil {
+		k.log.Warn("the initiators on this node will notice the move of the address only at their timeout", zap.Error(err))
+	}
 }
 
 // publish records the result of a step for the worker's report.
