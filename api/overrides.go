@@ -24,3 +24,6 @@ func (q BackupRestoreInPlace) Overrides() bool { return q.Force }
 
 // Overrides implements Overrider.
 func (q ServiceChange) Overrides() bool { return q.Force }
+
+// Overrides implements Overrider.
+func (q TargetSet) Overrides() bool { return q.Force }

@@ -366,6 +366,8 @@ type TargetSet struct {
 	Offline *bool             `json:"offline,omitempty"`
 	// Addresses replaces the floating addresses of the target. An empty list removes them.
 	Addresses *[]string `json:"addresses,omitempty" audit:"show"`
+	// Force removes an address although hosts are logged in there.
+	Force bool `json:"force,omitempty"`
 }
 
 // TargetCreate is a request to create a target. If no IQN is given, one is generated from the names

@@ -12,13 +12,15 @@ import (
 )
 
 func (a *app) targetAddressCmd() *cobra.Command {
+	var force bool
 	c := a.verb("address IQN ADDRESS[/PREFIX]|none", "Set or remove the floating address of a target",
 		func(ctx context.Context, args []string) error {
 			addresses := []string{}
 			if args[1] != "none" {
 				addresses = strings.Split(args[1], ",")
 			}
-			t, err := post[api.Target](ctx, a, api.PathTargets+"/"+url.PathEscape(args[0]), api.TargetSet{Addresses: &addresses})
+			t, err := post[api.Target](ctx, a, api.PathTargets+"/"+url.PathEscape(args[0]),
+				api.TargetSet{Addresses: &addresses, Force: force})
 			if err != nil {
 				return err
 			}
@@ -34,7 +36,8 @@ it on any machine. Several targets may share an address. To give a target
 several addresses, separate them with commas.
 
 The command replaces the target's previous addresses, and "none" removes them.
-Hosts that are logged in at a removed address lose their disks.`
+It refuses to remove an address at which hosts are logged in.`
+	c.Flags().BoolVar(&force, "force", false, "remove an address even if hosts are logged in there; they lose their disks")
 	c.Example = "  clusteradm target address vms 192.0.2.50/24\n  clusteradm target address vms none"
 	c.ValidArgsFunction = a.targets()
 	return c

@@ -206,7 +206,7 @@ func TestTargetAddress(t *testing.T) {
 		lost.Start()
 	}
 
-	r.adm("target address disks none", "")
+	r.adm("target address disks none --force", "")
 	for _, n := range r.Nodes {
 		r.Wait(n.Name+" drops the address", time.Minute, func() (bool, string) { return !r.hasAddress(n), "" })
 	}

@@ -4387,6 +4387,8 @@ export interface TargetSet {
   offline?: boolean;
   /** Addresses replaces the floating addresses of the target. An empty list removes them. */
   addresses?: string[];
+  /** Force removes an address although hosts are logged in there. */
+  force?: boolean;
 }
 
 /**

@@ -15,6 +15,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
+	"github.com/blockhouse-san/blockhouse/node/core/localnode"
 	"github.com/blockhouse-san/blockhouse/node/core/placement"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
 )
@@ -98,6 +99,34 @@ func (ex *exports) prepareAddresses(ctx context.Context, iqn string, texts []str
 // has reports whether the target has an address after the change.
 func (change *addressChange) has(ip string) bool {
 	return slices.ContainsFunc(change.binds, func(c storage.AddressBind) bool { return c.Address == ip })
+}
+
+// refuseStranding returns an error if the change removes an address at which a host is logged in to the target.
+func (change *addressChange) refuseStranding(p *status.View) error {
+	current, wanted := p.Storage.AddressesOf(change.iqn), []string{}
+	for _, c := range change.binds {
+		wanted = append(wanted, c.Address)
+	}
+	for _, ip := range current {
+		var hosts []string
+		for _, s := range p.LiveSessions() {
+			if s.Target == change.iqn && localnode.WithoutPort(s.Local) == ip {
+				hosts = append(hosts, s.Initiator)
+			}
+		}
+		if len(hosts) == 0 || change.has(ip) || p.Storage.Addresses[ip].Portal { // a portal stays open for all targets
+			continue
+		}
+		next := "log those hosts out"
+		if len(wanted) > 0 {
+			both := slices.Compact(slices.Sorted(slices.Values(slices.Concat(current, wanted))))
+			next = advice.Run("target address %s %s", change.iqn, strings.Join(both, ",")) + "; then let the hosts use the new address"
+		}
+		return api.Errorf(api.CodeRefused, next+", and repeat this command; or add --force and let their I/O fail",
+			"remove the address %s of target %s: %s would lose the disks there", ip, change.iqn,
+			strings.Join(slices.Compact(slices.Sorted(slices.Values(hosts))), ", "))
+	}
+	return nil
 }
 
 // keepRegistrations gives the new addresses the ports that the change frees, beginning with the ports through

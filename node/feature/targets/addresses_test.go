@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/block/replica"
 	fsmpr "github.com/blockhouse-san/blockhouse/membership/fsm/pr"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
@@ -139,6 +140,30 @@ func TestReplacedPortalKeepsTheRegistrationsAtNodePorts(t *testing.T) {
 		change := addressChange{iqn: "t", binds: []storage.AddressBind{{Address: "new"}}}
 		if err := change.keepRegistrations(&status.View{Storage: s, Reserved: reserved}); (err != nil) != refused {
 			t.Errorf("a registration at port %d: got the error %v", port, err)
+		}
+	}
+}
+
+func TestAnAddressInUseStays(t *testing.T) {
+	t.Parallel()
+	const used, idle, fresh = "192.0.2.50", "192.0.2.51", "192.0.2.52"
+	view := &status.View{
+		Storage: &storage.State{Addresses: map[string]*storage.Address{used: {Targets: []string{"t", "u"}}, idle: {Targets: []string{"t"}}}},
+		Leases: map[string]lease.Seen{"n1": {Left: time.Second,
+			Renewal: lease.Renewal{Sessions: []api.Session{{Target: "t", Initiator: "iqn.guest", Local: used + ":3260"}}}}}}
+	for _, c := range []struct {
+		target    string
+		addresses []string
+		refused   bool
+	}{
+		{"t", nil, true}, {"t", []string{fresh}, true}, {"t", []string{used}, false}, {"t", []string{used, fresh}, false}, {"u", nil, false},
+	} {
+		change := &addressChange{iqn: c.target}
+		for _, ip := range c.addresses {
+			change.binds = append(change.binds, storage.AddressBind{Address: ip})
+		}
+		if err := change.refuseStranding(view); c.refused != (err != nil) || err != nil && !strings.Contains(err.Error(), "iqn.guest") {
+			t.Errorf("%+v: %v", c, err)
 		}
 	}
 }

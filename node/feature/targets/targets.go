@@ -148,6 +148,10 @@ func (ex *exports) targetSet(ctx context.Context, _ api.Principal, req api.OfTar
 	var change *addressChange
 	if q.Addresses != nil {
 		change, err = ex.prepareAddresses(ctx, iqn, *q.Addresses)
+		if err == nil && !q.Force {
+			view := ex.View(ctx)
+			err = change.refuseStranding(&view)
+		}
 		if err != nil {
 			return api.Target{}, err
 		}

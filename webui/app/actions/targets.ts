@@ -53,12 +53,19 @@ export function setTargetAddress({ iqn, addresses }: Pick<api.Target, "iqn" | "a
         kind: "text",
         initial: addresses?.join(", "),
         placeholder: "192.0.2.50/24",
-        help: "Leave the field empty to remove the address, which cuts off the hosts that use it.",
+        help: "Leave the field empty to remove the address.",
+      },
+      {
+        name: "force",
+        label: "Remove an address even if hosts are logged in there",
+        kind: "checkbox",
+        advanced: true,
+        help: "Those hosts lose their disks.",
       },
     ],
     steps: (v) => ({
-      args: args("target address", [iqn, words(v.address).join(",") || "none"]),
-      request: post<api.TargetSet>(route`/v1/targets/${iqn}`, { addresses: words(v.address) }),
+      args: args("target address", [iqn, words(v.address).join(",") || "none"], { force: !!v.force }),
+      request: post<api.TargetSet>(route`/v1/targets/${iqn}`, { addresses: words(v.address), force: !!v.force }),
     }),
     outcome: () => "The floating address was saved.",
   });
