@@ -185,6 +185,9 @@ type Racer struct {
 	met   bool
 	lost  env.Boot // since when this node has had no lease
 	alone bool     // lost is set
+	// verdict explains the arbiter's last answer, which arrived at the time answered.
+	verdict  string
+	answered env.Boot
 }
 
 // New returns a Racer that resumes from the saved state s.
@@ -208,7 +211,7 @@ func (r *Racer) Step(in Seen) Act {
 func (r *Racer) vote(in Seen) Act {
 	if in.Quorate || in.Touch || !in.Pair {
 		r.met = r.met || in.Quorate
-		r.alone = false
+		r.alone, r.verdict = false, ""
 		return Act{}
 	}
 	if !r.alone {
@@ -223,9 +226,21 @@ func (r *Racer) vote(in Seen) Act {
 	// Read the arbiter before entering the tiebreak. While the arbiter is unreachable too, the two
 	// voters can still reconnect and continue as if nothing had happened.
 	if in.Answer == nil {
+		if r.verdict != "" && in.Now.Sub(r.answered) < verdictLife {
+			return Act{Read: true, Why: r.verdict}
+		}
 		return Act{Read: true, Why: "neither the other voter nor the arbiter is responding"}
 	}
-	a, me := *in.Answer, Voter(r.cfg.Me, in.Number)
+	act := r.judge(*in.Answer, Voter(r.cfg.Me, in.Number))
+	r.verdict, r.answered = act.Why, in.Now
+	return act
+}
+
+// verdictLife is how long the arbiter's last answer explains the state while the next request is outstanding.
+const verdictLife = 5 * time.Second
+
+// judge returns the action for the arbiter's record before a tiebreak.
+func (r *Racer) judge(a Record, me string) Act {
 	switch v := a.Judge(r.cfg.Cluster, me, r.state.Incarnation); {
 	case v == Free && (r.met || a.NamesOnly(me)):
 		r.state.Phase = Racing
