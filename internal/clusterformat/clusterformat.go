@@ -40,4 +40,6 @@ const (
 	StandbyComparison = 5
 	// RotatedLogs makes the error log of a database a link, which the previous release does not follow.
 	RotatedLogs = 5
+	// BusyLinks lets a node say in the probes of its two networks that it moves bulk data.
+	BusyLinks = 5
 )

@@ -128,7 +128,7 @@ func (l *listener) classify(tcp *net.TCPConn) {
 	case !ok:
 		_ = tcp.Close()
 	case mark == probeMark:
-		echoProbes(tcp)
+		l.n.echoProbes(tcp)
 		_ = tcp.Close()
 	case mark == moveMark:
 		l.n.acceptMove(tcp, identified)

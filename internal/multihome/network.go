@@ -14,6 +14,7 @@
 //	secure.go    keepalives and the TLS handshake
 //	route.go     the health of the links to one port
 //	probe.go     full-size probes
+//	busy.go      whether a machine moves bulk data
 //	conn.go      a connection whose socket can be replaced
 //	move.go      replacing the socket
 //	follow.go    leaving the former address of a node
@@ -87,6 +88,8 @@ type Config struct {
 	First func() map[string]string
 	// MayDial, if it is set, is called for each Dial, which fails with its error.
 	MayDial func() error
+	// TellsBusy, if it is set, reports whether probes may say that this machine is busy (clusterformat.BusyLinks).
+	TellsBusy func() bool
 	// Heartbeat is the shortest timeout that a move must not exceed. A link is probed five times in
 	// that time.
 	Heartbeat time.Duration
@@ -103,11 +106,14 @@ type Network struct {
 	// redundant is set while this node has two addresses. Only then do connections retain sent bytes.
 	redundant atomic.Bool
 	known     atomic.Pointer[Hosts] // the last result of Config.Hosts
+	tellsBusy atomic.Bool           // the last result of Config.TellsBusy
+	meter     trafficMeter
 
 	mu        sync.Mutex
 	routes    map[routeKey]*route
 	accepted  map[connID]*Conn
 	listeners map[*listener]bool
+	busyPeers map[string]time.Time // until when each node counts as busy
 }
 
 // refreshInterval is how often a Network applies changes of the nodes' addresses.
@@ -116,7 +122,8 @@ const refreshInterval = time.Second
 // New returns a Network. The caller must close it after its connections and listeners.
 func New(cfg Config) *Network {
 	n := &Network{cfg: cfg, interval: max(cfg.Heartbeat/5, 20*time.Millisecond), routes: map[routeKey]*route{},
-		accepted: map[connID]*Conn{}, listeners: map[*listener]bool{}}
+		accepted: map[connID]*Conn{}, listeners: map[*listener]bool{}, busyPeers: map[string]time.Time{}}
+	n.meter.total = interfaceTraffic()
 	n.ctx, n.cancel = context.WithCancel(context.Background())
 	n.wg.Go(n.run)
 	return n
@@ -173,6 +180,7 @@ func (n *Network) run() {
 				n.followPeers(was, first)
 			}
 		}
+		n.meter.busy(now) // keeps the samples short
 		if !n.redundant.Load() {
 			timer.Reset(refreshInterval)
 			continue
@@ -189,6 +197,7 @@ func (n *Network) run() {
 // refresh applies the current addresses to the routes and listeners, and drops unused routes.
 func (n *Network) refresh(now time.Time) {
 	h := n.hosts()
+	n.tellsBusy.Store(len(h.Own) > 1 && n.cfg.TellsBusy != nil && n.cfg.TellsBusy())
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	for key, r := range n.routes {

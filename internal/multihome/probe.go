@@ -17,6 +17,8 @@ const (
 	// probeMark is the first byte of a probe. Two bytes with the length of the whole probe follow.
 	probeMark   = 'P'
 	probeHeader = 3
+	// busyMark follows the header of a returned probe if the server's machine is busy.
+	busyMark = 'B'
 	// maxProbe covers jumbo frames.
 	maxProbe = 9216
 	// probeIntervals is the timeout of a probe, in probe intervals. The connection is then replaced,
@@ -74,10 +76,33 @@ func (p *prober) useConnection(ctx context.Context) {
 			if exchangeProbe(c, buf, timeout) != nil {
 				return
 			}
-			p.record(ctx, func() { p.r.recordAnswer(p.l, round, time.Now()) })
+			p.record(ctx, func() {
+				now := time.Now()
+				if buf[probeHeader] == busyMark {
+					p.r.n.busyPeers[p.r.node] = now.Add(busyMemory)
+				}
+				p.r.recordAnswer(p.l, round, now)
+			})
 		case <-ctx.Done():
 			return
 		}
+	}
+}
+
+// recheck sends a probe over a new connection, which does not wait for the retransmission of a late probe.
+func (r *route) recheck(l *link, addr string) {
+	timeout := stallIntervals * r.n.interval
+	ctx, cancel := context.WithTimeout(r.n.ctx, timeout)
+	defer cancel()
+	c, _, err := race(ctx, []string{addr}, synInterval, dialTCP)
+	if err != nil {
+		return
+	}
+	defer discard(c)
+	if exchangeProbe(c, make([]byte, maxProbe), timeout) == nil {
+		r.n.mu.Lock()
+		defer r.n.mu.Unlock()
+		l.progress = time.Now()
 	}
 }
 
@@ -87,8 +112,8 @@ func exchangeProbe(c *net.TCPConn, buf []byte, timeout time.Duration) error {
 	if err != nil {
 		return err
 	}
-	buf = buf[:min(max(size, probeHeader), len(buf))]
-	buf[0] = probeMark
+	buf = buf[:min(max(size, probeHeader+1), len(buf))]
+	buf[0], buf[probeHeader] = probeMark, 0
 	binary.BigEndian.PutUint16(buf[1:], uint16(len(buf)))
 	_ = c.SetDeadline(time.Now().Add(timeout))
 	if _, err := c.Write(buf); err != nil {
@@ -99,17 +124,20 @@ func exchangeProbe(c *net.TCPConn, buf []byte, timeout time.Duration) error {
 }
 
 // echoProbes returns each probe to its sender, until the connection fails or carries anything else.
-func echoProbes(c *net.TCPConn) {
+func (n *Network) echoProbes(c *net.TCPConn) {
 	buf := make([]byte, maxProbe)
 	for {
 		_ = c.SetDeadline(time.Now().Add(echoTimeout))
-		n, err := io.ReadAtLeast(c, buf, probeHeader)
+		got, err := io.ReadAtLeast(c, buf, probeHeader)
 		size := int(binary.BigEndian.Uint16(buf[1:]))
-		if err != nil || buf[0] != probeMark || size < n || size > len(buf) {
+		if err != nil || buf[0] != probeMark || size < got || size > len(buf) {
 			return
 		}
-		if _, err := io.ReadFull(c, buf[n:size]); err != nil {
+		if _, err := io.ReadFull(c, buf[got:size]); err != nil {
 			return
+		}
+		if n.tellsBusy.Load() && n.meter.busy(time.Now()) {
+			buf[probeHeader] = busyMark
 		}
 		if _, err := c.Write(buf[:size]); err != nil {
 			return

@@ -2,6 +2,7 @@ package multihome
 
 import (
 	"context"
+	"math/bits"
 	"slices"
 	"time"
 
@@ -21,6 +22,16 @@ const (
 	// settleIntervals is how long a link must have worked before it proves that another link is
 	// faulty. The links to a process that has just started do not recover at the same moment.
 	settleIntervals = 20
+	// stallIntervals is how long a busy link may return no probe.
+	stallIntervals = 3
+)
+
+const (
+	// rechecks is the number of extra probes in each round in which the probe of a busy link is late.
+	rechecks = 3
+	// lateProbes is the number of late probes among the last 64 from which even a busy link has failed. Congestion
+	// control keeps the losses of a saturated link far below that.
+	lateProbes = 20
 )
 
 // faultyFailures is the number of recent failures from which a link is reported.
@@ -32,7 +43,8 @@ type routeKey struct{ node, addr string }
 // routes and links.
 //
 // A link fails only by comparison: its probe is outstanding although another link has returned a
-// later probe. So a peer that is slow, paused or dead causes no move and no report.
+// later probe. So a peer that is slow, paused or dead causes no move and no report. While either
+// machine is busy, the link must also have stopped making progress.
 type route struct {
 	n       *Network
 	node    string
@@ -51,6 +63,10 @@ type link struct {
 	addr string
 	kick chan time.Time     // requests a probe for the round that began at that time
 	stop context.CancelFunc // stops the prober; nil if there is none
+
+	progress time.Time // when the last extra probe returned
+	isLate   bool      // another link has overtaken the outstanding probe
+	late     uint64    // the late ones among the last probes, with the latest in bit 0
 
 	waiting  time.Time   // round of the oldest probe that has not returned, or zero
 	working  time.Time   // since when the probe connection has worked, or zero
@@ -120,11 +136,21 @@ func (r *route) probe(now time.Time) {
 // another link is now the best.
 func (r *route) recordAnswer(l *link, round, now time.Time) {
 	l.waiting, l.dead, l.answered = time.Time{}, time.Time{}, round
+	if l.late <<= 1; l.isLate {
+		l.late, l.isLate = l.late|1, false
+	}
 	if l.working.IsZero() {
 		l.working = now
 	}
 	for _, other := range r.links {
 		if other.waiting.IsZero() || !other.waiting.Before(round) {
+			continue
+		}
+		if other.isLate = true; r.mayBeCongested(other, round, now) {
+			addr := other.addr
+			for range rechecks {
+				r.n.wg.Go(func() { r.recheck(other, addr) })
+			}
 			continue
 		}
 		if other.dead.IsZero() || now.Sub(other.failed) > settleIntervals*r.n.interval {
@@ -138,6 +164,12 @@ func (r *route) recordAnswer(l *link, round, now time.Time) {
 	if r.best(now) == l {
 		r.moveTo(l)
 	}
+}
+
+// mayBeCongested reports whether bulk data explains why the probe of a link is late in a round.
+func (r *route) mayBeCongested(l *link, round, now time.Time) bool {
+	stalled := min(round.Sub(l.waiting), round.Sub(l.progress)) > stallIntervals*r.n.interval-r.n.interval/2
+	return !stalled && bits.OnesCount64(l.late) < lateProbes && r.n.ctx.Err() == nil && r.n.busy(r.node, now)
 }
 
 // best returns the first link without a recent failure, or else the link whose failure is oldest.

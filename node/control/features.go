@@ -93,7 +93,7 @@ func (m *member) deps() feature.Deps {
 // makeFeatures creates the features. They depend on all other components of the member.
 func (m *member) makeFeatures() {
 	deps, self := m.deps(), memberAdapter{m}
-	m.diagnosis = diagnosis.New(deps)
+	m.diagnosis = diagnosis.New(deps, func() map[string]bool { return m.netChecks.ExitedProcesses() })
 	deps.Findings, deps.MayBeImpaired = m.diagnosis.Current, m.diagnosis.MayBeImpaired
 	m.shutdown = shutdown.New(deps, func() []feature.Feature { return m.features.all })
 	deps.BeginShutdown = m.shutdown.Begin
@@ -119,7 +119,8 @@ func (m *member) makeFeatures() {
 	haServices, definer := services.New(deps)
 	diskClaims := claims.New(deps)
 	m.netChecks = &netcheck.Checker{Base: m.base, ID: m.id, Mux: m.mux, Files: m.files, NewKeys: m.gossipKeysChanged,
-		Network: m.network, Advertised: m.advertised, Console: diskClaims.ConsoleMessage}
+		Network: m.network, Advertised: m.advertised, Console: diskClaims.ConsoleMessage,
+		Voters: func() []string { return m.raft.Configuration().Voters() }}
 
 	// Add a new feature to this list.
 	m.features.all = slices.Concat([]feature.Feature{
@@ -185,7 +186,7 @@ func addressFeature(deps feature.Deps, book *addrbook.Book, checks *netcheck.Che
 		Routes:      book.Routes,
 		Name:        status.LinkQualityFeature,
 		NodeReport:  checks.BadLinks,
-		Loops:       feature.Loops(checks.ProbePorts, checks.ProbeQuality, checks.WatchLinks, checks.Gossip),
+		Loops:       feature.Loops(checks.Probe, checks.Gossip),
 		LeaderTasks: []leader.Task{deps.InfrequentTask("record node addresses", book.UpdateRecords)},
 	}
 }

@@ -14,6 +14,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/fence/agent"
+	"github.com/blockhouse-san/blockhouse/internal/clusterformat"
 	"github.com/blockhouse-san/blockhouse/internal/multihome"
 	"github.com/blockhouse-san/blockhouse/membership/detect"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
@@ -59,7 +60,10 @@ func openMember(d *Daemon, id identity.Identity) (_ *member, err error) {
 		return nil, err
 	}
 	m.network = multihome.New(multihome.Config{Hosts: m.hosts, First: m.firstAddresses, MayDial: m.checkAddress,
-		Heartbeat: d.cfg.Times().Heartbeat, Log: m.log})
+		Heartbeat: d.cfg.Times().Heartbeat, Log: m.log, TellsBusy: func() (tells bool) {
+			m.cluster.Read(func(v machines.View) { tells = v.Settings.Format() >= clusterformat.BusyLinks })
+			return tells
+		}})
 	undo = append(undo, m.network.Close)
 	if err := m.openMux(); err != nil {
 		return nil, err

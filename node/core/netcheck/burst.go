@@ -31,12 +31,13 @@ const (
 
 // burst is the result of one probe.
 type burst struct {
-	local    string        // local is the IP address of this end
-	silent   bool          // silent is set if not even small packets passed
-	stuck    bool          // stuck is set if small packets passed, but no byte of a full-size packet
-	repeated bool          // repeated is set if a packet was lost and retransmitted
-	rtt      time.Duration // rtt is the shortest round trip
-	segment  int           // segment is the size of the data in a full-size packet
+	local     string        // local is the IP address of this end
+	silent    bool          // silent is set if not even small packets passed
+	stuck     bool          // stuck is set if small packets passed, but no byte of a full-size packet
+	repeated  bool          // repeated is set if a packet was lost and retransmitted
+	congested bool          // congested is set if bulk data may have caused the losses
+	rtt       time.Duration // rtt is the shortest round trip
+	segment   int           // segment is the size of the data in a full-size packet
 }
 
 // burstFor returns the incomplete request for a kind of port.

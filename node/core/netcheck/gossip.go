@@ -3,9 +3,11 @@ package netcheck
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"net"
 	"net/netip"
+	"slices"
 	"strings"
 	"time"
 
@@ -15,7 +17,9 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/multihome"
 	"github.com/blockhouse-san/blockhouse/internal/netconsole"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
 	"github.com/blockhouse-san/blockhouse/membership/gossip"
+	"github.com/blockhouse-san/blockhouse/node/core/lease"
 )
 
 // Gossip runs memberlist as a source of hints. Its findings are only logged and shown as events.
@@ -149,4 +153,24 @@ func (re *Checker) divertConsole(from netip.AddrPort, packet []byte) bool {
 	}
 	re.Console(from.Addr().Unmap(), packet)
 	return true
+}
+
+var errNoGossip = errors.New("no response")
+
+// recordGossip records which nodes respond to gossip. Memberlist already probes every node.
+func (re *Checker) recordGossip(alive []gossip.Peer) {
+	var all []members.Record
+	re.Cluster().Read(func(v machines.View) { all = v.Members.State().List() })
+	t, silent := &re.table, map[lease.Port]*outage{}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for _, r := range all {
+		if !r.Active() || r.Name == re.Files.ID.Name || slices.ContainsFunc(alive, func(a gossip.Peer) bool { return a.Node == r.Name }) {
+			continue
+		}
+		for _, p := range gossipPort(&r) {
+			silent[p] = cmp.Or(t.gossip[p], &outage{since: re.Clock.Now(), err: errNoGossip})
+		}
+	}
+	t.gossip = silent
 }

@@ -53,7 +53,7 @@ func lockPorts(v machines.View, me string) (out []lease.Port) {
 			}
 		}
 	}
-	slices.SortFunc(out, func(a, b lease.Port) int { return strings.Compare(portKey(a), portKey(b)) })
+	slices.SortFunc(out, comparePorts)
 	return slices.Compact(out)
 }
 

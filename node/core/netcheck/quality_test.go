@@ -86,7 +86,7 @@ func TestBurstFindsABlackHole(t *testing.T) {
 
 func TestLinkHistory(t *testing.T) {
 	bursts := map[rune]burst{'.': {}, 'x': {silent: true}, 'm': {stuck: true, repeated: true}, 'l': {repeated: true},
-		's': {rtt: 200 * time.Millisecond}}
+		'c': {repeated: true, congested: true}, 's': {rtt: 200 * time.Millisecond}}
 	for _, c := range []struct {
 		profile, bursts string
 		want            status.LinkFault
@@ -95,6 +95,7 @@ func TestLinkHistory(t *testing.T) {
 		{"normal", "mmm.....", status.LinkBlackHole},
 		{"normal", "mmm......", ""},
 		{"normal", "mm.mm.", ""},
+		{"normal", "cccccccc", ""},
 		{"normal", "sssss", status.LinkSlow},
 		{"normal", "ll.l.ll.", status.LinkLossy},
 		{"normal", strings.Repeat("ls.", 20), ""},
@@ -106,7 +107,7 @@ func TestLinkHistory(t *testing.T) {
 	} {
 		var h linkHistory
 		for _, b := range c.bursts {
-			h.add(bursts[b], limitsOf(c.profile))
+			h.add(bursts[b], limitsOf(c.profile, "raft"))
 		}
 		if h.report.Fault != c.want {
 			t.Errorf("%s, %s: got %+v, want %q", c.profile, c.bursts, h.report, c.want)

@@ -21,6 +21,7 @@ import (
 // Diagnosis runs the probes of one node.
 type Diagnosis struct {
 	feature.Deps
+	exitedProcesses func() map[string]bool
 
 	diskFailed atomic.Bool // the last probe of data_dir was slow or returned an error
 
@@ -31,9 +32,10 @@ type Diagnosis struct {
 // check runs one round of probes, and returns what it has found in this and earlier rounds.
 type check func(context.Context) []status.Finding
 
-// New returns the probes of a node, which start with the loops of Feature.
-func New(deps feature.Deps) *Diagnosis {
-	return &Diagnosis{Deps: deps, findings: map[string][]status.Finding{}}
+// New returns the probes of a node, which start with the loops of Feature. exitedProcesses is that of
+// netcheck.Checker.
+func New(deps feature.Deps, exitedProcesses func() map[string]bool) *Diagnosis {
+	return &Diagnosis{Deps: deps, exitedProcesses: exitedProcesses, findings: map[string][]status.Finding{}}
 }
 
 // Feature returns the loops, the report and the leader task.

@@ -6,7 +6,6 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
-	"syscall"
 	"testing"
 	"time"
 
@@ -38,20 +37,6 @@ func TestHistory(t *testing.T) {
 		if got := historyOf(probes).fault != ""; got != unreliable {
 			t.Errorf("%q: unreliable is %v, want %v", probes, got, unreliable)
 		}
-	}
-}
-
-func TestKnock(t *testing.T) {
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := knock(t.Context(), l.Addr().String(), time.Minute); err != nil {
-		t.Errorf("an open port: %v", err)
-	}
-	l.Close()
-	if err := knock(t.Context(), l.Addr().String(), time.Minute); !errors.Is(err, syscall.ECONNREFUSED) {
-		t.Errorf("a closed port: %v", err)
 	}
 }
 

@@ -26,7 +26,7 @@ type port struct {
 }
 
 func newPort(ctx context.Context, w *worker, cfg config.Config, log *zap.Logger) *port {
-	network := peernet.NewNetwork(&cfg, w.members, log)
+	network := peernet.NewNetwork(&cfg, w.members, func() uint32 { s, _ := w.latest(); return s.Format }, log)
 	return &port{network: network, open: func() *peernet.Port {
 		conf := peernet.ServerTLS(filepath.Join(cfg.DataDir, "pki"), w.clock.Wall, w.members, plockALPN, ownALPN)
 		return peernet.Share(quickListener{peernet.Listen(ctx, network, cfg.LocksAddr(), "listen.locks", log)}, conf, log)

@@ -13,6 +13,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/blockhouse-san/blockhouse/config"
+	"github.com/blockhouse-san/blockhouse/internal/clusterformat"
 	"github.com/blockhouse-san/blockhouse/internal/multihome"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
 	"github.com/blockhouse-san/blockhouse/membership/pki"
@@ -67,9 +68,10 @@ func Name(cs tls.ConnectionState) (string, error) {
 	return id.Name, err
 }
 
-// NewNetwork returns the dialer of a worker. The function told is that of NewTLS. The addresses come
-// from the cluster state, because a worker keeps running when the configuration file changes.
-func NewNetwork(cfg *config.Config, told func() *members.State, log *zap.Logger) *multihome.Network {
+// NewNetwork returns the dialer of a worker. The function told is that of NewTLS, and format returns the active
+// cluster format. The addresses come from the cluster state,
+// because a worker keeps running when the configuration file changes.
+func NewNetwork(cfg *config.Config, told func() *members.State, format func() uint32, log *zap.Logger) *multihome.Network {
 	first := func() map[string]string {
 		all := map[string]string{}
 		for name, r := range told().Members {
@@ -77,13 +79,15 @@ func NewNetwork(cfg *config.Config, told func() *members.State, log *zap.Logger)
 		}
 		return all
 	}
-	return multihome.New(multihome.Config{Heartbeat: cfg.Times().Heartbeat, Log: log, First: first, Hosts: func() (h multihome.Hosts) {
+	hosts := func() (h multihome.Hosts) {
 		for name, r := range told().Members {
 			h.Add(name, r.Addresses.Raft, r.Addresses.Alt)
 		}
 		h.Own = h.Peers[cfg.Name]
 		return h
-	}})
+	}
+	return multihome.New(multihome.Config{Heartbeat: cfg.Times().Heartbeat, Log: log, First: first, Hosts: hosts,
+		TellsBusy: func() bool { return format() >= clusterformat.BusyLinks }})
 }
 
 // retry is the interval between attempts to open a port that is in use.
