@@ -99,7 +99,7 @@ type Volume struct {
 		dialers map[string]context.CancelFunc // by node
 		asked   uint64                        // number of linearizable reads requested by core
 
-		handoverSuspended bool
+		handoverSuspended, resigns bool
 	}
 }
 
@@ -271,6 +271,17 @@ func (v *Volume) SuspendHandover(on bool) {
 	}
 }
 
+// Resign sets whether this replica declines to be the primary. A primary then hands over to any in-sync replica.
+func (v *Volume) Resign(on bool) {
+	v.inbox.Lock()
+	news := v.inbox.resigns != on
+	v.inbox.resigns = on
+	v.inbox.Unlock()
+	if news {
+		notify(v.news)
+	}
+}
+
 func notify(c chan struct{}) {
 	select {
 	case c <- struct{}{}:
@@ -288,7 +299,7 @@ func (v *Volume) control() {
 		}
 		v.inbox.Lock()
 		cfg, alive, ages := v.inbox.cfg.Clone(), v.inbox.alive, v.inbox.ages
-		suspended := v.inbox.handoverSuspended
+		suspended, resigns := v.inbox.handoverSuspended, v.inbox.resigns
 		v.inbox.Unlock()
 		if len(cfg.Members()) > 1 {
 			v.leaveDirect()
@@ -299,6 +310,7 @@ func (v *Volume) control() {
 		}
 		v.event(func(now env.Boot) {
 			v.mu.m.SuspendHandover(suspended)
+			v.mu.m.Resign(resigns)
 			v.mu.m.Configure(cfg, now)
 			v.mu.m.Recall(ages, now)
 			if alive != nil {

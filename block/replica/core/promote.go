@@ -1,6 +1,7 @@
 package core
 
 import (
+	"cmp"
 	"fmt"
 	"time"
 
@@ -48,6 +49,8 @@ type promotionState struct {
 	retryHandoverAt env.Boot
 	// handoverSuspended is set while no handover may begin; see SuspendHandover.
 	handoverSuspended bool
+	// resigns is set while this replica declines to be the primary; see Resign.
+	resigns bool
 }
 
 // phase is the stage that a term has reached.
@@ -120,7 +123,7 @@ func (m *Member) maybeRequestPromotion() {
 		m.startTerm()
 		return
 	}
-	if m.now < m.promotion.notBefore {
+	if m.now < m.promotion.notBefore || m.promotion.resigns {
 		return
 	}
 	c := m.record.Clone()
@@ -426,15 +429,38 @@ func (m *Member) stepDown() bool {
 // replica. It takes effect at the next event, and does not stop a handover that has begun.
 func (m *Member) SuspendHandover(on bool) { m.promotion.handoverSuspended = on }
 
-// handover transfers the volume to the preferred primary. This replica stops accepting requests,
+// Resign sets whether this replica declines to be the primary. A primary then hands over to any in-sync
+// replica, and keeps the volume only if there is none. It takes effect at the next event.
+func (m *Member) Resign(on bool) {
+	m.needControl = m.needControl || on != m.promotion.resigns
+	m.promotion.resigns = on
+}
+
+// successor returns the replica to which the primary should hand over, or nil. Without a preference, that is
+// the one that would take over first after a failure.
+func (m *Member) successor() *peer {
+	candidates := []string{m.record.Preferred}
+	if m.promotion.resigns {
+		candidates = append(candidates, m.record.ISR...)
+	}
+	for _, node := range candidates {
+		if node != m.opts.Node && m.record.InSync(node) && m.peer(node).mode == inSync {
+			return m.peer(node)
+		}
+	}
+	return nil
+}
+
+// handover transfers the volume to the successor. This replica stops accepting requests,
 // completes those in progress, and sends a release. The new primary then does not have to wait for
 // leases to expire.
 func (m *Member) handover() {
 	tm := m.term
-	to := m.record.Preferred
 	if tm.phase == serving {
-		if to == "" || to == m.opts.Node || !m.record.InSync(to) || m.peer(to).mode != inSync || m.pendingCAS != nil ||
-			m.now < m.promotion.retryHandoverAt || m.promotion.handoverSuspended {
+		if m.pendingCAS != nil || m.now < m.promotion.retryHandoverAt || m.promotion.handoverSuspended && !m.promotion.resigns {
+			return
+		}
+		if m.successor() == nil {
 			return
 		}
 		// Do not retry a declined handover immediately, because each attempt resets the sessions.
@@ -442,12 +468,12 @@ func (m *Member) handover() {
 		tm.handoverAt = m.now
 		m.sendBeacon()
 	}
-	if p := m.peer(to); tm.head == len(tm.window) && tm.flushes.idle() && len(tm.reads) == 0 &&
-		m.tasks.locks.n == 0 && p.mode == inSync {
+	if p := m.successor(); p != nil && tm.head == len(tm.window) && tm.flushes.idle() && len(tm.reads) == 0 &&
+		m.tasks.locks.n == 0 {
 		m.send(p, Message{Type: MsgRelease, Epoch: m.record.Epoch, Commit: m.visibleCommit()})
 		m.endTerm()
 		m.promotion.handedOver, m.promotion.notBefore = true, m.now.Add(m.ttl)
-	} else if m.now >= tm.handoverAt.Add(m.ttl+m.actions.progress.recent(tm.handoverAt)) || p.mode != inSync {
+	} else if m.now >= tm.handoverAt.Add(m.ttl+m.actions.progress.recent(tm.handoverAt)) || p == nil {
 		tm.phase = serving // abort the handover and keep the sessions
 	}
 }
@@ -470,7 +496,7 @@ func (m *Member) role() (Role, string) {
 	case tm != nil && tm.phase == serving:
 		return Serving, ""
 	case tm != nil && tm.phase == handingOver:
-		return Handing, "handing over to " + m.record.Preferred
+		return Handing, "handing over to " + cmp.Or(m.record.Preferred, "another replica")
 	case tm != nil:
 		return Promoting, [...]string{
 			promising:   "waiting for earlier I/O on the backing store to complete",
@@ -488,6 +514,8 @@ func (m *Member) role() (Role, string) {
 			m.waitingForSuffix()
 	case m.record.Primary == m.opts.Node && !m.attested:
 		return Promoting, "waiting for the cluster to register this storage worker"
+	case m.record.Primary == m.opts.Node && m.promotion.resigns:
+		return Standby, "resigned because this node has lost its lease and its hosts"
 	case m.record.Primary == m.opts.Node && m.promotion.handedOver && m.now < m.promotion.notBefore:
 		return Standby, "handed over to " + m.record.Preferred
 	case m.record.Primary == m.opts.Node && m.promotion.lastEpochLed < m.record.Epoch:

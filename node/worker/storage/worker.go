@@ -59,7 +59,7 @@ func Run(ctx context.Context, cfg config.Config, log *zap.Logger) error {
 	w.stopping, w.res.kick, w.reps.reading = ctx.Done(), make(chan struct{}, 1), make(chan struct{}, 1)
 	w.generations.news, w.generations.kick = map[string]fsmstorage.CopiesAges{}, make(chan struct{}, 1)
 	w.keys.command.Line, w.keys.command.Clock = cfg.Storage.KeyCommand, clock
-	w.network = peernet.NewNetwork(&cfg, w.reps.members, w.log)
+	w.network = peernet.NewNetwork(&cfg, w.reps.members, w.reps.format.Load, w.log)
 	defer w.network.Close()
 	aside := &setAsideFeature{worker: w}
 	aside.load()
@@ -228,6 +228,7 @@ type worker struct {
 
 	reps            replicas
 	snapshots       snapshotState
+	desertion       desertion
 	fillSlots       chan struct{} // limits the clones that copy at the same time
 	generations     generationBuffer
 	features        []feature
@@ -477,6 +478,9 @@ func (w *worker) work(ctx context.Context, l *ipc.Server) error {
 		if want != nil {
 			w.reconcile(ctx, want, state)
 			w.excludeEvictedPrimaries(want, state == "serving")
+			if w.resignIfDeserted(state == "serving") {
+				timer.Reset(min(w.gate.Next(), desertionInterval))
+			}
 		}
 		if state != last {
 			w.log.Info("I/O gate state changed", zap.String("state", state))

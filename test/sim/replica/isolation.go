@@ -94,3 +94,20 @@ func (c *cluster) checkMinimum(p *proc, o *op) {
 	c.check("an acknowledged write is on the minimum number of replicas", o.val == 0 || copies >= c.o.MinInSync,
 		"%s acknowledges write %d, which has reached %d replicas", p.inc, o.val, copies)
 }
+
+// resign lets the worker of a node that has lost the Raft log decline to be the primary for that time, as it does
+// after it has also lost its hosts.
+func (c *cluster) resign(n *node, for_ time.Duration) {
+	p := n.proc
+	if p == nil || c.o.Seed%2 == 0 {
+		return
+	}
+	set := func(on bool) {
+		p.handle("log", func() {
+			p.m.Resign(on)
+			p.m.Recall(nil, p.now())
+		})
+	}
+	set(true)
+	c.after(for_, func() { set(false) })
+}

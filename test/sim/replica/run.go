@@ -328,6 +328,7 @@ func (c *cluster) fault() {
 		}
 		c.logf("%s cannot reach the Raft log for %v", n.name, for_)
 		n.raft = false
+		c.resign(n, for_)
 		c.after(for_, func() { c.joinRaft(n) })
 	case 8, 9:
 		c.pauseNode(n, for_, c.o.Pauses && c.chance(0.7))
