@@ -45,6 +45,23 @@ func (m *Member) noteLoss(p *peer) {
 	}
 }
 
+func (m *Member) isContested(p *peer) bool {
+	return m.record.InSync(p.node) && p.mode == away && m.now < p.contestedUntil
+}
+
+// isOutnumbered reports whether this replica has just lost most of the in-sync set. If it begins a new term, it must
+// not ask those replicas for a lease. A link that passes only small packets would carry the beacons, and keep the
+// replicas from taking over.
+func (m *Member) isOutnumbered() bool {
+	lost := 0
+	for _, p := range m.peers {
+		if m.isContested(p) {
+			lost++
+		}
+	}
+	return 2*lost > len(m.record.ISR)
+}
+
 // contestOf returns the current Contest of a request.
 func (m *Member) contestOf(r *casRequest) Contest {
 	if r.promotion {
@@ -59,7 +76,7 @@ func (m *Member) contestOf(r *casRequest) Contest {
 	for _, p := range m.peers {
 		switch {
 		case !m.record.InSync(p.node):
-		case p.mode == away && m.now < p.contestedUntil:
+		case m.isContested(p):
 			lost++
 			leavesLost = leavesLost || !r.Config.InSync(p.node)
 		case m.missesBeacons(p):

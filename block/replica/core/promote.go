@@ -187,8 +187,9 @@ func (m *Member) startTerm() {
 	m.promotion.lastEpochLed = m.record.Epoch
 	m.term = &term{began: m.now, firstEpoch: m.record.Epoch, resumed: m.health.suspect,
 		failingAtStart: m.health.failure != ""}
+	yields := m.isOutnumbered()
 	for _, p := range m.peers {
-		p.mode, p.failed, p.retryAt, p.resync, p.granted = away, false, 0, nil, 0
+		p.mode, p.failed, p.retryAt, p.resync, p.granted = away, yields && m.isContested(p), 0, nil, 0
 		p.failures = resyncFailures{}
 	}
 	m.pendingPromise = &promise{cfg: m.record.Clone()}

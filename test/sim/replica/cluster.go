@@ -52,6 +52,7 @@ type node struct {
 	seen   uint64     // last Raft index delivered to its worker
 	erased bool       // its replica was removed and has not been replaced yet
 
+	narrow    bool            // its link loses every message with data
 	unplugged bool            // it reaches no node on the replication network
 	written   map[uint64]bool // the values that its disk has ever received
 
@@ -468,11 +469,12 @@ func (p *proc) persist() {
 // conn is a stream between two processes. Messages arrive in order unless the stream closes. A link
 // that is down delays them.
 type conn struct {
-	born  time.Duration
-	ends  [2]*proc
-	up    [2]bool
-	last  [2]time.Duration // latest arrival time, by sender
-	stuck [2][]core.Message
+	born   time.Duration
+	ends   [2]*proc
+	up     [2]bool
+	last   [2]time.Duration // latest arrival time, by sender
+	stuck  [2][]core.Message
+	jammed [2]bool // a message that is too large for the link blocks the later ones
 }
 
 func (k *conn) side(p *proc) int {
@@ -517,7 +519,7 @@ func (c *cluster) watch(k *conn) {
 			return
 		}
 		a, b := k.ends[0].n.i, k.ends[1].n.i
-		if !c.cut[[2]int{a, b}] && !c.cut[[2]int{b, a}] {
+		if !c.cut[[2]int{a, b}] && !c.cut[[2]int{b, a}] && k.jammed == [2]bool{} {
 			since = -1
 			if !k.up[0] || !k.up[1] {
 				since = 0
@@ -545,6 +547,7 @@ func (k *conn) send(p *proc, m core.Message) {
 	}
 	if m.Data != nil {
 		m.Data = slices.Clone(m.Data)
+		k.jammed[i] = k.jammed[i] || k.ends[0].n.narrow || k.ends[1].n.narrow
 	}
 	if k.blocked(i) || len(k.stuck[i]) > 0 {
 		k.stuck[i] = append(k.stuck[i], m)
@@ -560,7 +563,7 @@ func (k *conn) send(p *proc, m core.Message) {
 // retransmitting in the meantime.
 func (k *conn) blocked(i int) bool {
 	from, to := k.ends[i].n, k.ends[1-i].n
-	return from.c.cut[[2]int{from.i, to.i}] || to.clock.held
+	return from.c.cut[[2]int{from.i, to.i}] || to.clock.held || k.jammed[i]
 }
 
 // unstick delivers the delayed messages once the link is up again.

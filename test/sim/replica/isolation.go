@@ -41,8 +41,8 @@ func (c *cluster) admits(p *proc, k *core.CAS) bool {
 	return c.referee.Admit(env.Boot(c.now), q)
 }
 
-// unplugLinks cuts off the primary, a secondary or every node, in one direction or in both. It then
-// checks which replicas continue, and for how long writes have stopped.
+// unplugLinks cuts off the primary, a secondary or every node, in one direction or in both, or lets
+// the primary pass only small packets. It then checks which replicas continue, and for how long writes have stopped.
 func (c *cluster) unplugLinks() {
 	c.after(c.between(2*time.Second, 3*time.Second), func() {
 		primary := c.find(c.log.rec.Primary)
@@ -59,6 +59,10 @@ func (c *cluster) unplugLinks() {
 			want = slices.DeleteFunc(slices.Sorted(slices.Values(c.log.rec.ISR)), func(n string) bool { return n == victims[0].name })
 		}
 		way := c.r.IntN(3)
+		if len(c.nodes) > 2 && len(victims) == 1 && !slices.Contains(want, primary.name) && c.o.Seed%2 == 0 {
+			c.logf("%s passes only small packets", primary.name)
+			primary.narrow, victims = true, nil
+		}
 		for _, n := range victims {
 			c.logf("%s is unplugged; sends: %v, receives: %v", n.name, way == 0, way == 1)
 			n.unplugged = true

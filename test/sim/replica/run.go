@@ -503,7 +503,7 @@ func (c *cluster) heal() {
 	c.slow = 0
 	for _, n := range c.nodes {
 		n.slow, n.disk.dying, n.disk.late, n.disk.full, n.disk.flaky = 0, nil, nil, false, 0
-		n.unplugged = false
+		n.unplugged, n.narrow = false, false
 		c.joinRaft(n)
 		if n.clock.held {
 			n.clock.hold(false)
