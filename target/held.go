@@ -154,6 +154,7 @@ func (s *session) checkHeld() {
 	for _, t := range h.byTag {
 		if over[t.waitReason()] || h.impatient && now-t.since > int64(impatientHold) {
 			h.remove(t)
+			h.impatient = h.impatient && !over[t.waitReason()]
 			t.findUnit()
 			o := t.retryOutcome()
 			t.c.queue(t.response(&o))

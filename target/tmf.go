@@ -1,6 +1,7 @@
 package target
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -62,7 +63,7 @@ func (c *conn) taskMgmt(p *iscsi.TaskMgmtRequest) {
 	switch p.Function {
 	case iscsi.FuncAbortTask:
 		s.mu.Lock()
-		t := s.tasks[p.RefTag]
+		t := cmp.Or(s.tasks[p.RefTag], s.heldCommands.byTag[p.RefTag]) // it may become held at any time
 		if t != nil && t.wireLUN == p.LUN {
 			t.c.discardDataOut(p.RefTag)
 			t.forgone = true
@@ -75,7 +76,7 @@ func (c *conn) taskMgmt(p *iscsi.TaskMgmtRequest) {
 			if !t.immediate {
 				s.skipCmdSN(t.cmdSN)
 			}
-			s.abort(func(x *task) bool { return x == t }, complete)
+			s.abort(func(x *task) bool { return x.itt == t.itt && x.cmdSN == t.cmdSN }, complete)
 		case t != nil:
 			answer(iscsi.TaskNotFound)
 		case s.skipCmdSN(p.RefCmdSN): // not received yet: it counts as received and aborted (§11.5.1)

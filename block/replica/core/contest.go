@@ -49,17 +49,25 @@ func (m *Member) isContested(p *peer) bool {
 	return m.record.InSync(p.node) && p.mode == away && m.now < p.contestedUntil
 }
 
-// isOutnumbered reports whether this replica has just lost most of the in-sync set. If it begins a new term, it must
+// isOutnumbered reports whether this replica has just lost most of the in-sync set, and was refused to
+// continue without it. If it begins a new term, it must
 // not ask those replicas for a lease. A link that passes only small packets would carry the beacons, and keep the
 // replicas from taking over.
 func (m *Member) isOutnumbered() bool {
 	lost := 0
 	for _, p := range m.peers {
-		if m.isContested(p) {
+		if m.isContested(p) && p.contestedUntil == p.refusedUntil {
 			lost++
 		}
 	}
 	return 2*lost > len(m.record.ISR)
+}
+
+// noteRefusal records that the leader has refused a CAS while the current contests last.
+func (m *Member) noteRefusal() {
+	for _, p := range m.peers {
+		p.refusedUntil = p.contestedUntil
+	}
 }
 
 // contestOf returns the current Contest of a request.

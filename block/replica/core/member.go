@@ -99,6 +99,7 @@ type peer struct {
 	age        uint64 // age that its process reported in a grant
 
 	contestedUntil env.Boot // until when its removal is contested (contest.go)
+	refusedUntil   env.Boot // contestedUntil at the last refusal of a CAS
 
 	repaired int64 // bytes on the peer that a verification has replaced
 

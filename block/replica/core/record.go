@@ -103,6 +103,9 @@ func (m *Member) Answered(request string, o Outcome, now env.Boot) {
 		// the conflicting record. Both configurations apply until a later epoch is seen (SAFETY
 		// §1.8).
 		a.unknown, a.sentAt = true, m.now
+		if o == Refused {
+			m.noteRefusal()
+		}
 		m.ready().Refresh = true
 		if mutation.Off(mutation.ReplicaCountsDoubt) {
 			m.pendingCAS = nil

@@ -58,7 +58,7 @@ func burstFor(what string) []byte {
 
 // sendBurst probes a port. A port that refuses or closes the connection shows no fault of the link.
 func sendBurst(ctx context.Context, addr string, request []byte, timeout time.Duration) (b burst) {
-	conn, err := (&net.Dialer{Timeout: timeout}).DialContext(ctx, "tcp", addr)
+	conn, err := (&net.Dialer{Timeout: max(timeout, probeTimeout)}).DialContext(ctx, "tcp", addr)
 	if err != nil {
 		return burst{silent: os.IsTimeout(err) || errors.Is(err, unix.EHOSTUNREACH) || errors.Is(err, unix.ENETUNREACH)}
 	}

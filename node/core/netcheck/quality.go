@@ -59,10 +59,10 @@ func (h *linkHistory) add(b burst, l linkLimits) {
 			*set |= 1
 		}
 	}
-	push(&h.silent, b.silent && l.reliable)
+	push(&h.silent, b.silent && !b.congested && l.reliable)
 	push(&h.stuck, b.stuck)
 	push(&h.slow, b.rtt >= l.rtt)
-	push(&h.lossy, b.repeated && !b.stuck && !b.congested && l.reliable)
+	push(&h.lossy, b.repeated && !b.stuck && (!b.congested || h.report.Fault == status.LinkLossy) && l.reliable)
 	if b.local != "" {
 		h.local = b.local
 	}

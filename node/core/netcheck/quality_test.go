@@ -96,6 +96,7 @@ func TestLinkHistory(t *testing.T) {
 		{"normal", "mmm......", ""},
 		{"normal", "mm.mm.", ""},
 		{"normal", "cccccccc", ""},
+		{"normal", "lllllcccccccc", status.LinkLossy},
 		{"normal", "sssss", status.LinkSlow},
 		{"normal", "ll.l.ll.", status.LinkLossy},
 		{"normal", strings.Repeat("ls.", 20), ""},

@@ -21,7 +21,7 @@ import (
 
 // FencesPrograms returns the set of nodes whose fence must also cover the initiators outside their kernel. Such a
 // node runs a service that may start any program, or has a program that relies on a cluster lock or a claim. Elsewhere,
-// those initiators are guests, which must be able to log in from another node after a fence (SAFETY §3.25).
+// those initiators are guests, on whose fence nothing depends.
 func FencesPrograms(v machines.View) map[string]bool {
 	nodes, locks := map[string]bool{}, v.Locks.State()
 	for _, x := range v.Services.State().Services {

@@ -12,7 +12,6 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
-	"github.com/blockhouse-san/blockhouse/node/core/status"
 	"github.com/blockhouse-san/blockhouse/node/ipc"
 )
 
@@ -24,10 +23,7 @@ func (lo *lockspaces) recordInitiators(ctx context.Context, node string, b ipc.L
 	}
 	var all *members.State
 	var st *storage.State
-	var withPrograms bool
-	lo.Cluster().Read(func(v machines.View) {
-		all, st, withPrograms = v.Members.State(), v.Storage.Shared(), status.FencesPrograms(v)[node]
-	})
+	lo.Cluster().Read(func(v machines.View) { all, st = v.Members.State(), v.Storage.Shared() })
 	rec := all.Members[node]
 	if rec == nil {
 		return 0, lo.checkActive(node, b.Incarnation)
@@ -40,7 +36,7 @@ func (lo *lockspaces) recordInitiators(ctx context.Context, node string, b ipc.L
 		}
 	}
 	report.Names, report.Elsewhere = compareWithTargets(rec, namesInUse(all, st, rec, b.Initiators),
-		b.Initiators.Addresses, sessions, withPrograms)
+		b.Initiators.Addresses, sessions)
 	if !all.Changes(&report) {
 		return lo.Cluster().Index(), nil
 	}
@@ -83,11 +79,11 @@ func namesInUse(all *members.State, st *storage.State, rec *members.Record, foun
 	return slices.DeleteFunc(slices.Compact(names), func(name string) bool { return name == own || name == "" })
 }
 
-// compareWithTargets checks a node's names against the sessions that the targets see. If withPrograms is set, it adds the
+// compareWithTargets checks a node's names against the sessions that the targets see. It adds the
 // names of the sessions from the node's addresses, which covers initiators outside the kernel. It
 // also returns the node's names that have a session from another machine.
 func compareWithTargets(rec *members.Record, reported, addresses []string,
-	sessions []api.Session, withPrograms bool) (names, elsewhere []string) {
+	sessions []api.Session) (names, elsewhere []string) {
 	own := iscsi.NormalizeName(rec.InitiatorName)
 	names = slices.Clone(reported)
 	for _, s := range sessions {
@@ -99,9 +95,7 @@ func compareWithTargets(rec *members.Record, reported, addresses []string,
 		ip := from.Addr().Unmap().WithZone("")
 		switch {
 		case slices.Contains(addresses, ip.String()), ip.IsLoopback() && s.Node == rec.Name:
-			if withPrograms {
-				names = append(names, name)
-			}
+			names = append(names, name)
 		default:
 			elsewhere = append(elsewhere, name)
 		}

@@ -153,7 +153,7 @@ func planGroup(want *desired, node string, volumes []string, now env.Boot, local
 			x.keep = false // a planned move has begun
 		case rec.State == fsmstorage.Ready && !v.handing && v.gate.admitsWrites(now):
 			x.gates = append(x.gates, v.gate)
-			if prefersOtherNode(want, rec) {
+			if prefersOtherNode(want, rec) && !rec.Stay { // the leader ends a move that stalls, but keeps a pin
 				destinations = append(destinations, rec.Config.Preferred)
 			}
 		}

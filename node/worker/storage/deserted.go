@@ -19,20 +19,20 @@ type desertion struct {
 }
 
 // update returns whether the node should give its volumes up. A node that had no hosts keeps them, so that a long
-// election moves no idle volume.
-func (d *desertion) update(hasLease, hasHosts bool, now env.Boot, memory time.Duration) bool {
+// election moves no idle volume. So does a node whose own gate has closed the sessions.
+func (d *desertion) update(gate string, hasHosts bool, now env.Boot, memory time.Duration) bool {
 	if hasHosts {
 		d.hostsUntil = now.Add(memory)
 	}
-	d.resigned = !hasLease && !hasHosts && (d.resigned || now < d.hostsUntil)
+	d.resigned = gate != "serving" && !hasHosts && (d.resigned || gate == "orphaned" && now < d.hostsUntil)
 	return d.resigned
 }
 
 // resignIfDeserted makes the local primaries hand over while this node has lost its lease and its hosts. It reports
 // whether that only waits for the end of the sessions.
-func (w *worker) resignIfDeserted(hasLease bool) (waits bool) {
+func (w *worker) resignIfDeserted(gate string) (waits bool) {
 	times, hasHosts, before := w.cfg.Times(), w.srv.HasSessions(), w.desertion.resigned
-	resigns := w.desertion.update(hasLease, hasHosts, w.clock.Now(), times.TTL+times.TOrphan)
+	resigns := w.desertion.update(gate, hasHosts, w.clock.Now(), times.TTL+times.TOrphan)
 	if resigns && !before {
 		w.log.Warn("giving up the volumes because this node has lost its lease and its hosts")
 	}
@@ -41,5 +41,5 @@ func (w *worker) resignIfDeserted(hasLease bool) (waits bool) {
 			v.member.rep.Resign(resigns)
 		}
 	}
-	return !hasLease && hasHosts
+	return gate == "orphaned" && hasHosts
 }
