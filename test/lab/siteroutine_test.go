@@ -130,23 +130,29 @@ var journalReplay = regexp.MustCompile(`EXT4-fs \(dm-\d+\): recovery complete|XF
 func TestSitePowersOff(t *testing.T) {
 	testproc.Tier(t, testproc.Soak)
 	o := newOffice(t)
-	orders := [][]int{{0, 1, 2}, {2, 1, 0}, {1, 0, 2}, {2, 0, 1}, {1, 2, 0}, {0, 2, 1}}
-	for round, order := range orders[:min(len(orders), testproc.Count(t, len(orders)))] {
-		apart := time.Duration(round%2) * 30 * time.Second
-		o.underLoad(fmt.Sprintf("a poweroff within %v and the boot order %v", 2*apart, order), func() {
-			o.powerOffAll(apart)
-			for _, node := range order {
-				o.powerOn(o.nodes[node])
-			}
-		})
-		for _, g := range o.nodes {
-			g.MustRun(checkShutdowns)
-			if line := journalReplay.FindString(g.Console()); line != "" {
-				t.Fatalf("%s: %s", g.Name(), line)
-			}
-		}
+	for round := range min(len(bootOrders), testproc.Count(t, len(bootOrders))) {
+		o.powerCycle(round)
 	}
 	o.step("PROOF MariaDB shut down cleanly, no journal was replayed, and no node was fenced")
+}
+
+var bootOrders = [][]int{{0, 1, 2}, {2, 1, 0}, {1, 0, 2}, {2, 0, 1}, {1, 2, 0}, {0, 2, 1}}
+
+// powerCycle runs one round of TestSitePowersOff.
+func (o *office) powerCycle(round int) {
+	apart, order := time.Duration(round%2)*30*time.Second, bootOrders[round]
+	o.underLoad(fmt.Sprintf("a poweroff within %v and the boot order %v", 2*apart, order), func() {
+		o.powerOffAll(apart)
+		for _, node := range order {
+			o.powerOn(o.nodes[node])
+		}
+	})
+	for _, g := range o.nodes {
+		g.MustRun(checkShutdowns)
+		if line := journalReplay.FindString(g.Console()); line != "" {
+			o.t.Fatalf("%s: %s", g.Name(), line)
+		}
+	}
 }
 
 // powerOffAll powers the nodes off. The owner of the database is the last, so the other nodes take the quorum from it.
@@ -179,9 +185,13 @@ var routine = map[string]string{
 // restart only when its own node reboots.
 func TestSiteRoutine(t *testing.T) {
 	testproc.Tier(t, testproc.Soak)
+	seed := testproc.Seed(t, 1)
+	newOffice(t).runRoutine(seed)
+}
+
+func (o *office) runRoutine(seed int) {
 	steps := append(slices.Sorted(maps.Keys(routine)), "n1", "n2", "n3")
-	rand.New(rand.NewPCG(uint64(testproc.Seed(t, 1)), 0)).Shuffle(len(steps), func(i, j int) { steps[i], steps[j] = steps[j], steps[i] })
-	o := newOffice(t)
+	rand.New(rand.NewPCG(uint64(seed), 0)).Shuffle(len(steps), func(i, j int) { steps[i], steps[j] = steps[j], steps[i] })
 	for _, step := range steps {
 		chore := func() {
 			for _, g := range o.nodes {
