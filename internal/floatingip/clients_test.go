@@ -36,9 +36,7 @@ func TestResetClients(t *testing.T) {
 	}
 	for _, here := range []bool{true, false} {
 		toPreviousHolder, toThisMachine := dial("127.94.0.1"), dial(moved.String())
-		if err := ResetClients(moved, here); errors.Is(err, unix.EOPNOTSUPP) {
-			t.Skip("the kernel lacks CONFIG_INET_DIAG_DESTROY")
-		} else if err != nil {
+		if err := ResetClients(moved, here); err != nil {
 			t.Fatal(err)
 		}
 		if isReset(toPreviousHolder) != here || isReset(toThisMachine) == here {
