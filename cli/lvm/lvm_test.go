@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"sync"
 	"testing"
@@ -61,7 +62,7 @@ func alone(dir string, devices []string) func(string) string {
 func (b *bench) run(line string) (out, errs string, code int) {
 	var stdout, stderr bytes.Buffer
 	a := &App{In: strings.NewReader(""), Out: &stdout, Err: &stderr, Env: alone(b.dir, b.files)}
-	args := strings.Fields(strings.ReplaceAll(line, "DIR", b.dir))
+	args := strings.Fields(regexp.MustCompile(`\bDIR\b`).ReplaceAllLiteralString(line, b.dir))
 	code = a.Run(b.t.Context(), args[0], args[1:])
 	return stdout.String(), stderr.String(), code
 }

@@ -111,8 +111,8 @@ func TestReachableGrowsWithTheVolumes(t *testing.T) {
 			}
 		})
 	}
-	if a, b := cost(200), cost(2000); b > 50*a {
-		t.Errorf("%v with 200 volumes and %v with 2,000", a, b)
+	if a, b := cost(2000), cost(20000); b > 50*a { // fewer volumes would fit into the processor's cache
+		t.Errorf("%v with 2,000 volumes and %v with 20,000", a, b)
 	}
 }
 
