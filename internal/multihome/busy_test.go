@@ -49,7 +49,8 @@ func TestWhenABusyLinkFails(t *testing.T) {
 		r := &route{n: n, links: []*link{first, second}}
 		n.mu.Lock()
 		for _, result := range c.rounds {
-			if now = now.Add(n.interval); first.waiting.IsZero() {
+			now = now.Add(n.interval)
+			if first.waiting.IsZero() {
 				first.waiting = now
 			}
 			switch result {

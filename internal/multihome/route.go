@@ -136,7 +136,8 @@ func (r *route) probe(now time.Time) {
 // another link is now the best.
 func (r *route) recordAnswer(l *link, round, now time.Time) {
 	l.waiting, l.dead, l.answered = time.Time{}, time.Time{}, round
-	if l.late <<= 1; l.isLate {
+	l.late <<= 1
+	if l.isLate {
 		l.late, l.isLate = l.late|1, false
 	}
 	if l.working.IsZero() {
@@ -146,7 +147,8 @@ func (r *route) recordAnswer(l *link, round, now time.Time) {
 		if other.waiting.IsZero() || !other.waiting.Before(round) {
 			continue
 		}
-		if other.isLate = true; r.mayBeCongested(other, round, now) {
+		other.isLate = true
+		if r.mayBeCongested(other, round, now) {
 			addr := other.addr
 			for range rechecks {
 				r.n.wg.Go(func() { r.recheck(other, addr) })

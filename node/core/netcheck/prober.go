@@ -58,7 +58,8 @@ func (re *Checker) Probe(ctx context.Context) {
 
 // setPurposes forgets the results that no probe keeps up to date.
 func (r *row) setPurposes(purposes purpose) {
-	if r.purposes = purposes; purposes&forReach == 0 {
+	r.purposes = purposes
+	if purposes&forReach == 0 {
 		r.unusable = outage{}
 	}
 	if purposes&forQuality == 0 {

@@ -226,7 +226,8 @@ func (k *addressKeeper) step(ctx context.Context, goal *takeoverGoal) error {
 		return k.take(ctx, goal)
 	case k.leftover:
 		err := floatingip.Drop(k.addr)
-		if k.leftover = err != nil; err == nil {
+		k.leftover = err != nil
+		if err == nil {
 			k.resetClients(false)
 		}
 		return err
