@@ -131,9 +131,9 @@ func TestHeldCommandsCloseTheWindowAtTheirLimit(t *testing.T) {
 	b := newHeldBench(t, ErrStandby)
 	s, sent := b.srv.list()[0], 0
 	for ; sent < 2*maxHeld; sent++ {
-		if exp, mx := s.window(); mx.Less(b.c.cmdSN) {
+		if _, mx := s.window(); mx.Less(b.c.cmdSN) {
 			b.awaitHeld(sent)
-			if exp, mx = s.window(); mx.Less(exp) {
+			if exp, mx := s.window(); mx.Less(exp) {
 				break
 			}
 		}
