@@ -114,7 +114,7 @@ func (o *office) writeFiles(stop <-chan struct{}) {
 }
 
 // checkShutdowns fails unless each server that has become ready on a node has shut down, or is still running.
-const checkShutdowns = `log=/var/log/mysql/db.log; test -e $log || exit 0
+const checkShutdowns = `log=/var/log/mysql/db.log; set +o pipefail; test -e $log || exit 0
 grep -E 'ready for connections|Shutdown complete|crash recovery' $log | tee /dev/stderr | awk -v running=$(pgrep -cx mariadbd) '
 /crash recovery/ { failed = 1 }
 /ready for connections/ { failed += up; up = 1 }
