@@ -13,8 +13,9 @@ import (
 // Control is the control process's end of the connection to one worker.
 type Control struct {
 	conn  *Conn
-	sent  State  // the last state that was sent
-	heard *Lists // lists received in reports
+	sent  State     // the last state that was sent
+	heard *Lists    // lists received in reports
+	early []Request // the requests that have overtaken the hello
 	Hello WorkerHello
 }
 
@@ -76,6 +77,12 @@ func (c *Control) hello(h ControlHello) error {
 			if err := c.report(body, &r); err != nil {
 				return err
 			}
+		case TRequest:
+			var r Request
+			if err := body(&r); err != nil {
+				return err
+			}
+			c.early = append(c.early, r)
 		default:
 			return fmt.Errorf("the worker responded to hello with the unexpected frame %q", t)
 		}
@@ -123,6 +130,10 @@ func (c *Control) Close() error { return c.conn.Close() }
 // Run reads the worker's frames until the connection is closed. It calls report and request from
 // the calling goroutine.
 func (c *Control) Run(report func(Report), request func(Request)) error {
+	for _, r := range c.early {
+		request(r)
+	}
+	c.early = nil
 	for {
 		t, body, err := c.conn.Recv()
 		if err != nil {
