@@ -168,7 +168,7 @@ HOST_EVENTS ?= 100
 
 .PHONY: host-failover
 host-failover: testsum ## fail nodes under QEMU, open-iscsi and multipath, and report their pauses; as root: make host-failover [HOST_EVENTS=100] [HOST_SEED=1]
-	$(SLACK) BLOCKHOUSE_TIER=soak BLOCKHOUSE_PROVE=$(HOST_EVENTS) $(TESTSUM) -v -- $(GOTEST) -timeout 8h -run 'TestHostsKeepTheirDisks$$' ./test/lab
+	$(SLACK) BLOCKHOUSE_TIER=soak BLOCKHOUSE_PROVE=$(HOST_EVENTS) $(TESTSUM) -v -- $(GOTEST) -timeout 8h -run '^TestHostsKeepTheirDisks' ./test/lab
 
 .PHONY: lost-site
 lost-site: testsum ## run the manual's recovery of a lost site, with real kernels; as root

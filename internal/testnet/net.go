@@ -203,6 +203,25 @@ func (b *Bridge) Attach(node *Node, cidr string) *Port {
 	return p
 }
 
+// BehindBridge moves the port's address to a bridge inside its node, as on a hypervisor. The bridge also has a
+// guest's port, so it keeps its carrier when the cable is pulled.
+func (p *Port) BehindBridge() *Port {
+	p.bridge.net.t.Helper()
+	bridge, guest := "br-"+p.If, "vm-"+p.If
+	p.ownNode().ip(
+		fmt.Sprintf("addr del %s dev %s", p.Addr, p.If),
+		fmt.Sprintf("link add %s address %s type bridge", bridge, p.MAC),
+		fmt.Sprintf("link add %[1]s type veth peer name %[1]s-port", guest),
+		fmt.Sprintf("link set %s master %s", p.If, bridge),
+		fmt.Sprintf("link set %s-port master %s up", guest, bridge),
+		"link set "+guest+" up",
+		"link set "+bridge+" up",
+		fmt.Sprintf("addr add %s dev %s", p.Addr, bridge),
+	)
+	p.If = bridge
+	return p
+}
+
 // Tap creates a tap device on the segment for a guest. The guest must use the port's MAC address.
 func (b *Bridge) Tap() *Port {
 	t := b.net.t

@@ -110,7 +110,7 @@ func (r *rig) kill(t *testing.T, c cell, n *cluster.Node) (restart func()) {
 		if err := r.arbiter.Kill(); err != nil {
 			t.Fatal(err)
 		}
-		return func() { r.startArbiter(t) }
+		return r.arbiter.Start
 	case c.part.name == controlName:
 		n.KillControl()
 		return n.Start

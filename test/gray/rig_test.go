@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
-	"github.com/blockhouse-san/blockhouse/fence/arbiter"
 	"github.com/blockhouse-san/blockhouse/internal/testnet"
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
@@ -38,9 +37,8 @@ type rig struct {
 	host  *host
 	locks *lockUsers
 
-	arbiterSpec testproc.Spec
-	arbiter     *testproc.Proc // nil in a cluster of three nodes
-	evictions   map[string]int // by node, since the cluster was created
+	arbiter   *cluster.Arbiter // nil in a cluster of three nodes
+	evictions map[string]int   // by node, since the cluster was created
 }
 
 // subnet returns the prefix of the addresses in a network.
@@ -72,8 +70,7 @@ func newRig(t *testing.T, s shape) *rig {
 	r.Start()
 	r.Found()
 	if s == pair {
-		connect(arbiterName, arbiterIndex, switches[:1])
-		r.useArbiter(t)
+		r.arbiter = r.UseArbiter(connect(arbiterName, arbiterIndex, switches[:1]))
 	}
 	r.WaitForVoters()
 	r.iqn = r.Leader().OpenTarget(t.Context(), "disks")
@@ -110,36 +107,6 @@ func writeFile(t *testing.T, path, format string, args ...any) {
 	if err := os.WriteFile(path, fmt.Appendf(nil, format, args...), 0o600); err != nil {
 		t.Fatal(err)
 	}
-}
-
-// useArbiter starts an arbiter and configures the cluster to use it.
-func (r *rig) useArbiter(t *testing.T) {
-	t.Helper()
-	dir, err := os.MkdirTemp("", "bh-") // the path of a Unix socket must be short
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { _ = os.RemoveAll(dir) })
-	file := filepath.Join(dir, "clusterd.toml")
-	writeFile(t, file, "name = %q\ndata_dir = %q\nrun_dir = %q\n", arbiterName, dir, dir)
-	r.arbiterSpec = testproc.Spec{Name: arbiterName, LogDir: r.Dir,
-		Args: []string{filepath.Join(cluster.Bin(t), "clusterd"), "--arbiter", "--config", file}}
-	r.startArbiter(t)
-	token, err := os.ReadFile(filepath.Join(dir, "arbiter", arbiter.TokenFile))
-	if err != nil {
-		t.Fatal(err)
-	}
-	set := api.ArbiterSet{Address: address(1, arbiterIndex) + ":7423", Secret: string(token)}
-	r.Wait("the arbiter is configured", patience, func() (bool, string) {
-		_, err := api.Post[api.Done](t.Context(), r.Nodes[0].API(), api.PathArbiter, set)
-		return err == nil, fmt.Sprint(err)
-	})
-}
-
-func (r *rig) startArbiter(t *testing.T) {
-	t.Helper()
-	r.arbiter = r.links[arbiterName][0].Node().Start(r.arbiterSpec)
-	r.arbiter.MustWaitFor(t, "arbiter started", patience)
 }
 
 // get queries a node. Its deadline is short, so that a poll does not miss a state.

@@ -98,9 +98,9 @@ func (l *Lab) startWriters(t *testing.T, name string, dial dialer, exports int, 
 	return h
 }
 
-// progress returns the longest pause of any writer since the last mark, and the operations of each.
-func (h *writingHost) progress() (pause time.Duration, operations []int) {
-	for _, led := range h.ledgers {
+// progress returns the longest pause of the writers of the first LUNs since the last mark, and the operations of each.
+func (h *writingHost) progress(luns int) (pause time.Duration, operations []int) {
+	for _, led := range h.ledgers[:min(luns, len(h.ledgers))] {
 		gap, n := led.Since()
 		pause, operations = max(pause, gap), append(operations, n)
 	}

@@ -227,17 +227,18 @@ func (c *Cluster) Node(name string) *Node {
 
 // Node is one test node, with its directory, address and processes.
 type Node struct {
-	c          *Cluster
-	Name       string
-	IP         string
-	Portal     string // address for iSCSI, if that is not IP; WriteConfig applies it
-	Alt        string // second cluster address, if any; WriteConfig applies it
-	Dir        string // data
-	Run        string // sockets
-	Index      int
-	ConfigPath string
-	Env        []string // environment for the next Start
-	boot       string   // simulated kernel boot ID
+	c           *Cluster
+	Name        string
+	IP          string
+	Portal      string // address for iSCSI, if that is not IP; WriteConfig applies it
+	Alt         string // second cluster address, if any; WriteConfig applies it
+	Replication string // address for replication, if that is not IP; WriteConfig applies it
+	Dir         string // data
+	Run         string // sockets
+	Index       int
+	ConfigPath  string
+	Env         []string // environment for the next Start
+	boot        string   // simulated kernel boot ID
 	// Programs is the directory of the binaries for the next Start. If it is empty, the binaries
 	// that Bin built are used.
 	Programs string
@@ -253,6 +254,9 @@ func (n *Node) WriteConfig(extra string) {
 	alt := ""
 	if n.Alt != "" { // earlier releases do not know the key
 		alt = fmt.Sprintf("advertise_alt = %q\n", n.Alt)
+	}
+	if n.Replication != "" {
+		alt += fmt.Sprintf("replica = \"%s:7424\"\n", n.Replication)
 	}
 	text := fmt.Sprintf(`name = %q
 data_dir = %q
