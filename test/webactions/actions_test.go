@@ -64,9 +64,7 @@ func runScript(t *testing.T, name string) []byte {
 		t.Fatalf("bundle %s: %v\n%s", name, err, out)
 	}
 	var stderr bytes.Buffer
-	// Node.js 18 has no global Web Crypto API, which every browser has.
-	const start = `globalThis.crypto ??= require("node:crypto").webcrypto; import(process.argv[1])`
-	node := exec.CommandContext(t.Context(), "node", "-e", start, bundle)
+	node := exec.CommandContext(t.Context(), "node", bundle)
 	node.Stderr = &stderr
 	out, err := node.Output()
 	if err != nil {
