@@ -294,7 +294,7 @@ export async function typeInto(input: Locator, text: string): Promise<void> {
  * for a few seconds, so enter repeats the key if it has arrived at such a time.
  */
 export async function enter(page: Page): Promise<void> {
-  for (let ignored = true; ignored; ) {
+  for (let ignored = true; ignored;) {
     await page.locator("main:not(.stale)").waitFor();
     const seen = await page.evaluateHandle(() => {
       const state = { stale: false };
