@@ -10,10 +10,13 @@ import (
 	"maps"
 	"os"
 	"path/filepath"
+	"reflect"
 	"slices"
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/blockhouse-san/blockhouse/config"
 )
 
 func unpack(t *testing.T, bundle io.Reader) map[string]string {
@@ -62,6 +65,11 @@ func TestHostSourcesMaskSecrets(t *testing.T) {
 	if err := os.WriteFile(config, []byte(`# the BMC has the password canary1
 name = "san1" # canary2
 cluster = "lab"#canary8
+mistyped = ["canary10"]
+[storage]
+key_command = "curl -H 'X-Vault-Token: canary11' https://192.0.2.2"
+[storage.dir]
+x = "canary12"
 [sbd]#canary9
 devices = ["iscsi://user%canary3@192.0.2.1/iqn.2001-05.com.example:a/0"]
 [[qdisk.heuristic]]
@@ -99,6 +107,44 @@ func TestClusterSourcesHaveDistinctNames(t *testing.T) {
 	for _, name := range []string{"cluster/status.json", "cluster/events.txt", "cluster/metrics.txt"} {
 		if !names[name] {
 			t.Errorf("%s is not among %v", name, names)
+		}
+	}
+}
+
+// Every key of the configuration is either public or a command, so a new key needs a decision.
+func TestPublicKeys(t *testing.T) {
+	t.Parallel()
+	var keys []string
+	var visit func(prefix string, typ reflect.Type)
+	visit = func(prefix string, typ reflect.Type) {
+		if typ.Kind() == reflect.Slice {
+			typ = typ.Elem()
+		}
+		if typ.Kind() != reflect.Struct {
+			keys = append(keys, prefix[1:])
+			return
+		}
+		for f := range typ.Fields() {
+			visit(prefix+"."+f.Tag.Get("toml"), f.Type)
+		}
+	}
+	visit("", reflect.TypeFor[config.Config]())
+	declared := append([]string{"storage.key_command", "qdisk.heuristic.program"}, publicKeys...)
+	slices.Sort(keys)
+	if !slices.Equal(keys, slices.Sorted(slices.Values(declared))) {
+		t.Errorf("the configuration has the keys %q, but these are declared: %q", keys, declared)
+	}
+}
+
+func TestAConfigurationThatCannotBeParsedIsLeftOut(t *testing.T) {
+	t.Parallel()
+	for _, text := range []string{"[storage]\nkey_command = canary", `<cluster><fencedevice passwd="canary"/></cluster>`} {
+		file := filepath.Join(t.TempDir(), "clusterd.toml")
+		if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		if got, err := readConfig(file); err == nil || len(got) > 0 || strings.Contains(err.Error(), "canary") {
+			t.Errorf("%s: got %q, %v", text, got, err)
 		}
 	}
 }

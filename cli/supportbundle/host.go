@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"fmt"
-	"regexp"
 	"strconv"
 	"time"
 
@@ -19,9 +18,9 @@ const (
 	maxFileSize     = 16 << 20
 )
 
-// Host returns the sources that describe this machine: the configuration file, the logs from the
-// given time on, and the state of its disks, sessions and network. Passwords in URLs and options
-// are masked.
+// Host returns the sources that describe this machine: the public settings of the configuration
+// file, the logs from the given time on, and the state of its disks, sessions and network. Passwords
+// in URLs and options are masked.
 func Host(configFile string, since time.Time) []Source {
 	journal := func(name string, selection ...string) Source {
 		return command(name, "journalctl", append(selection, "--no-pager", "--output=short-iso-precise", "--utc",
@@ -67,24 +66,4 @@ func command(name, program string, args ...string) Source {
 		}
 		return masked([]byte(r.Stdout)), err
 	}}
-}
-
-var (
-	// stringOrComment matches a comment of TOML, in which an administrator may have noted anything.
-	// It also matches and captures a one-line string, because a # in a string starts no comment.
-	stringOrComment = regexp.MustCompile(`("(?:\\.|[^"\\\n])*"|'[^'\n]*')|[ \t]*#.*`)
-	// heuristicProgram matches the shell command of a quorum disk heuristic in each of TOML's string
-	// forms. Such a command can carry a password in any syntax.
-	heuristicProgram = regexp.MustCompile(`(?is)(\bprogram["']?\s*=\s*)(""".*?"{3,}|'''.*?'{3,}|"(?:\\.|[^"\\])*"|'[^']*')`)
-)
-
-// readConfig returns the configuration file without its comments, commands and passwords. It does
-// not parse the file, because a file with a syntax error is worth reporting too.
-func readConfig(path string) ([]byte, error) {
-	text, err := textfile.ReadText(path, maxFileSize)
-	if err != nil {
-		return nil, err
-	}
-	text = heuristicProgram.ReplaceAllString(text, `$1"`+redact.Mask+`"`)
-	return masked([]byte(stringOrComment.ReplaceAllString(text, "$1"))), nil
 }

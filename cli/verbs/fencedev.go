@@ -112,10 +112,13 @@ func (a *app) fenceDeviceCmd() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if agent.Secret(k) {
+			if secretInEveryRelease(k) {
 				return usagef(advice.Run("fence device add %s %s --secret-file %s=FILE", args[0], args[1], k),
 					"%s: %s is a secret and must be read from a file, "+
 						"because every user of this host can read the command line", cmd, k)
+			}
+			if agent.Secret(k) {
+				a.warn(k + " is a secret, and every user of this host can read the command line; use --secret-file instead")
 			}
 			q.Params[k] = v
 		}
@@ -127,7 +130,7 @@ func (a *app) fenceDeviceCmd() *cobra.Command {
 			if q.Params[k], err = a.readSecret(ctx, cmd, file); err != nil {
 				return err
 			}
-			if !agent.Sensitive(k, q.Params[k]) {
+			if !secretInEveryRelease(k) {
 				q.Secret = append(q.Secret, k)
 			}
 		}
@@ -286,4 +289,10 @@ func (a *app) fenceTestCmd() *cobra.Command {
 		})
 	c.ValidArgsFunction = complete(a, api.PathNodes, func(n api.Node) string { return n.Name })
 	return c
+}
+
+// secretInEveryRelease reports whether every release takes a fence option of this name for a secret.
+// Release 0.4.0 accepts a passphrase on the command line, and encrypts it only if the request lists it.
+func secretInEveryRelease(option string) bool {
+	return agent.Secret(strings.ReplaceAll(strings.ToLower(option), "passphrase", ""))
 }

@@ -180,11 +180,11 @@ func parseTree(file string, b []byte) (*Element, error) {
 				continue
 			}
 			if len(stack) == 0 {
-				return nil, &Error{file, line, fmt.Sprintf("text outside of an element: %.20q", s)}
+				return nil, &Error{file, line, "text outside of an element"} // the text could be a secret
 			}
 			e := stack[len(stack)-1]
 			if e.Name != "event" {
-				return nil, &Error{file, line, fmt.Sprintf("unexpected text in <%s>: %.20q", e.Name, s)}
+				return nil, &Error{file, line, fmt.Sprintf("unexpected text in <%s>", e.Name)}
 			}
 			e.Text += s
 		}

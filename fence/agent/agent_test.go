@@ -443,7 +443,7 @@ func TestOutputTail(t *testing.T) {
 func TestSecret(t *testing.T) {
 	t.Parallel()
 	for _, n := range []string{"passwd", "password", "snmp_priv_passwd", "PASSWORD", "community", "hexadecimal_kg",
-		"token", "client_secret"} {
+		"token", "client_secret", "key_passphrase"} {
 		if !Secret(n) {
 			t.Errorf("%s is shown", n)
 		}

@@ -110,7 +110,7 @@ func Secret(name string) bool {
 	if strings.HasSuffix(n, "_script") || strings.HasSuffix(n, "_file") {
 		return false // a path
 	}
-	for _, part := range []string{"passw", "secret", "token", "community", "_kg", "apikey", "api_key", "private_key"} {
+	for _, part := range []string{"passw", "passphrase", "secret", "token", "community", "_kg", "apikey", "api_key", "private_key"} {
 		if strings.Contains(n, part) {
 			return true
 		}

@@ -10,9 +10,13 @@ import (
 // Mask is shown in place of a secret.
 const Mask = "***"
 
+// secretWord matches the end of a name such as PGPASSWORD. The word "pass" must stand alone, because it
+// also ends "bypass".
+const secretWord = `passw(?:or)?d|passphrase|pwd|secret|token|(?:api|access|secret)[_-]?key|(?:^|[^a-z0-9])pass`
+
 // password has one alternative for password=VALUE, and one for scheme://USER:VALUE@, which iSCSI
 // URLs write as USER%VALUE@. The group of the alternative that matches is the password.
-var password = regexp.MustCompile(`(?i)(?:^|[^a-z0-9])(?:passw(?:or)?d|pass|pwd|secret)=([^\s,;&]+)|://[^/@\s:%]*[:%]([^/\s]+)@`)
+var password = regexp.MustCompile(`(?i)(?:` + secretWord + `)=([^\s,;&]+)|://[^/@\s:%]*[:%]([^/\s]+)@`)
 
 // spans returns the start and the end of each password in text.
 func spans(text string) (out [][2]int) {
@@ -39,4 +43,23 @@ func Text(text string) string {
 		from = s[1]
 	}
 	return b.String() + text[from:]
+}
+
+// Address returns an address or a URL without the parts that can hold a secret: what precedes an at
+// sign, and the query.
+func Address(text string) string {
+	if at := strings.LastIndexByte(text, '@'); at >= 0 {
+		scheme, _, isURL := strings.Cut(text[:at], "://")
+		text = Mask + text[at:]
+		if isURL {
+			text = scheme + "://" + text
+		}
+	}
+	if before, _, ok := strings.Cut(text, "?"); ok {
+		return before + "?" + Mask
+	}
+	if strings.HasPrefix(text, "bh1-") { // a join token in the place of an address
+		return Mask
+	}
+	return text
 }

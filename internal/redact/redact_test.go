@@ -10,6 +10,8 @@ func TestText(t *testing.T) {
 		"iscsi://h/iqn.x/1?target_password=pw&a=b":   "iscsi://h/iqn.x/1?target_password=***&a=b",
 		"user=a,Password=pw,ro":                      "user=a,Password=***,ro",
 		"--verbose --passwd=pw --port=1":             "--verbose --passwd=*** --port=1",
+		"-e PGPASSWORD=pw -e VAULT_TOKEN=t -e A=1":   "-e PGPASSWORD=*** -e VAULT_TOKEN=*** -e A=1",
+		"pass=pw,sslPassphrase=pw,api-key=k":         "pass=***,sslPassphrase=***,api-key=***",
 		"nbd://host:10809/a@b":                       "nbd://host:10809/a@b",
 		"iscsi://user@host/iqn.x/1":                  "iscsi://user@host/iqn.x/1",
 		"bypass=1,password_file=/etc/x,password=":    "bypass=1,password_file=/etc/x,password=",

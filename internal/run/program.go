@@ -88,3 +88,10 @@ func (p Program) Start() (*exec.Cmd, error) {
 	}
 	return c, nil
 }
+
+// Shell returns the arguments and the environment that run a command line of the configuration with
+// /bin/sh. The line may contain a secret, so it is passed in the environment, which other users cannot read.
+func Shell(line string) (args, env []string) {
+	const script = `set -- "$BLOCKHOUSE_COMMAND"; unset BLOCKHOUSE_COMMAND; eval "shift; $1"`
+	return []string{"/bin/sh", "-c", script}, append(os.Environ(), "BLOCKHOUSE_COMMAND="+line)
+}

@@ -73,7 +73,8 @@ func (c *Command) fetch(ctx context.Context) ([]seal.Key, error) {
 func (c *Command) run(ctx context.Context) ([]seal.Key, error) {
 	ctx, cancel := context.WithTimeoutCause(ctx, commandTimeout, fmt.Errorf("it did not finish within %v", commandTimeout))
 	defer cancel()
-	r, err := run.Program{Args: []string{"/bin/sh", "-c", c.Line}, Stderr: io.Discard, Group: run.NewGroup,
+	args, environment := run.Shell(c.Line)
+	r, err := run.Program{Args: args, Env: environment, Stderr: io.Discard, Group: run.NewGroup,
 		KeepLocale: true, MaxOutput: maxOutput}.Run(ctx)
 	switch {
 	case errors.Is(err, run.ErrTooLong):

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"maps"
+	"slices"
 
 	"github.com/blockhouse-san/blockhouse/internal/seal"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
@@ -58,4 +59,9 @@ func Open(spec *service.Spec, key seal.Key) (service.Spec, error) {
 }
 
 // Locked reports whether a configuration has sealed secrets that have not been opened.
-func Locked(spec *service.Spec) bool { return spec.Sealed != nil && !InClear(spec) }
+func Locked(spec *service.Spec) (locked bool) {
+	each(spec.Resources, func(r *service.Resource) {
+		locked = locked || slices.ContainsFunc(r.Secret, func(key string) bool { return r.Params[key] == Mask })
+	})
+	return locked && spec.Sealed != nil
+}

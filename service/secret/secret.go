@@ -28,7 +28,10 @@ var (
 	secretName = regexp.MustCompile(`passw|passphrase|secret|token|community|api_?key|(private|access)_key|(^|_)(pass|pwd)$`)
 	publicName = regexp.MustCompile(`_(file|path|dir|script|empty)$`)
 	// secretOption is narrower, because a database has many options such as default_password_lifetime.
-	secretOption = regexp.MustCompile(`(password|passwd|_pwd|secret|token|(secret|access)_key|filekey|sst_auth)$`)
+	secretOption = regexp.MustCompile(`(password|passwd|passphrase|_pwd|secret|token|(secret|access)_key|filekey|sst_auth)$`)
+	// commandLine matches a value with an option, a variable of the environment or an HTTP header. An agent
+	// passes such a value to a program, which may take a secret in any syntax.
+	commandLine = regexp.MustCompile(`(^|\s)(--?[A-Za-z]|[A-Z_][A-Z0-9_]*=|[A-Za-z-]+: )`)
 )
 
 // identifying are the parameters by which the cluster recognizes disks, addresses and programs.
@@ -38,14 +41,17 @@ var identifying = []string{"address", "device", "directory", "fstype", "ip", "pa
 // Identifies reports whether the cluster itself depends on the value of a parameter.
 func Identifies(key string) bool { return slices.Contains(identifying, key) }
 
-// Evident reports whether the name or the value of a parameter shows that it is a secret. kind is
-// the type of its resource.
+// Evident reports whether the name or the value of a parameter shows that it may hold a secret. kind
+// is the type of its resource.
+//
+// A stored configuration has such a parameter in cleartext, even next to sealed ones, if the release
+// that stored it did not recognize the parameter.
 func Evident(kind, key, value string) bool {
 	name := strings.ReplaceAll(strings.ToLower(key), "-", "_")
 	switch {
 	case value == "" || Identifies(key):
 		return false
-	case len(redact.Passwords(value)) > 0:
+	case len(redact.Passwords(value)) > 0, strings.HasPrefix(kind, "ocf:") && commandLine.MatchString(value):
 		return true
 	case kind == "mariadb" || kind == "mysql":
 		return secretOption.MatchString(name) && !strings.HasSuffix(name, "expired_password")

@@ -14,18 +14,20 @@ import (
 func TestEvident(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
-		kind, params string
+		kind, params string // ~ stands for a space in a value
 		want         bool
 	}{
 		{"ocf:a:b", "test_passwd=x test_pass=x monpassword=x secret=x API_Token=x dsn=mysql://u:x@db/a args=--password=x", true},
 		{"ocf:a:b", "password= password_file=/x check_passwd_use_empty=1 smb_passdb_backend=x key_file=/x device=//u/x,pass=1", false},
-		{"mariadb", "report-password=x wsrep_sst_auth=x hashicorp-key-management-token=x", true},
+		{"ocf:a:b", "run_opts=-e~PGPASSWORD=x args=-px env=DB_AUTH=x header=Authorization:~x", true},
+		{"ocf:a:b", "options=rw,fsid=0 nice=-5 nodes=a~b image=registry:5000/a-b", false},
+		{"mariadb", "ssl-passphrase=x report-password=x wsrep_sst_auth=x hashicorp-key-management-token=x", true},
 		{"mysql", "default-password-lifetime=9 innodb-ft-min-token-size=2 old-passwords=0 disconnect-on-expired-password=1", false},
 		{"fs", "options=ro,password=x", true},
 		{"fs", "options=credentials=/etc/x", false},
 	} {
 		for param := range strings.FieldsSeq(c.params) {
-			if key, value, _ := strings.Cut(param, "="); Evident(c.kind, key, value) != c.want {
+			if key, value, _ := strings.Cut(param, "="); Evident(c.kind, key, strings.ReplaceAll(value, "~", " ")) != c.want {
 				t.Errorf("%s %s: want %v", c.kind, param, c.want)
 			}
 		}

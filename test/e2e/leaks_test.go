@@ -18,7 +18,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"reflect"
 	"regexp"
 	"slices"
 	"strings"
@@ -126,6 +125,8 @@ type leakSearch struct {
 	// node receives the commands. It is not the leader at first, so that the requests are
 	// forwarded.
 	node *cluster.Node
+	// objects caches the names that pathsOf uses.
+	objects []string
 }
 
 func (s *leakSearch) check(where string, data []byte) {
@@ -201,9 +202,10 @@ func TestNoSecretLeaks(t *testing.T) {
 	agent := installTalkativeAgent(t)
 	testproc.Need(t, "fence_dummy", "fence_ipmilan")
 	c := cluster.New(t, 2)
+	s := &leakSearch{canaries: canaries{}, t: t, c: c, node: c.Nodes[1]}
+	s.plantInConfiguration()
 	c.Start()
 	c.Nodes[0].Init()
-	s := &leakSearch{canaries: canaries{}, t: t, c: c, node: c.Nodes[1]}
 
 	s.plantJoinTokens()
 	s.plantArbiterSecrets()
@@ -225,15 +227,17 @@ func TestNoSecretLeaks(t *testing.T) {
 
 	s.searchRoutes()
 	s.searchCommands()
-	s.accepted("support-bundle %s", filepath.Join(c.Dir, "bundle.tar.gz")) // searchFiles unpacks it
+	s.searchAsLowerRoles()
+	s.writeBundles() // searchFiles unpacks them
 	s.searchProcesses()
 	s.searchRecoveredSite(repository)
-	s.searchFiles(".memory.json")
+	s.searchFiles(".memory.json", shellArguments)
 
 	// The search would have found the values, and the cluster still has them.
 	found := s.find(admOn(t, s.node, "config", "export", "--secrets"))
 	for _, input := range []string{"fence password", "password in a fence option", "imported fence password",
-		"service password", "service parameter from a file", "imported service password", "database option"} {
+		"service password", "service parameter from a file", "imported service password", "database option",
+		"variable in a command line", "option in a command line", "database passphrase"} {
 		if !slices.Contains(found, input) {
 			t.Errorf("config export --secrets lacks the %s", input)
 		}
@@ -406,6 +410,9 @@ func (s *leakSearch) plantServiceSecrets(agent talkativeAgent) {
 	s.refused("service add x --script /bin/true --secret-file true:path=%s", s.file("parameter that cannot be secret"))
 	s.accepted("service add share --no-start --no-probe --device //nas/share --fs /mnt/share --mount-options user=u,password=%s "+
 		"--mariadb=report_password=%s", s.plant("password in mount options"), s.plant("database option"))
+	s.accepted("service edit share --set mariadb:ssl_passphrase=%s", s.plant("database passphrase"))
+	s.accepted("service add client --no-start --no-probe --ocf %s --set talk:license=PGPASSWORD=%s --set talk:dsn=-p%s", agent.name,
+		s.plant("variable in a command line"), s.plant("option in a command line"))
 }
 
 func (s *leakSearch) plantImportedSecrets(agent talkativeAgent) {
@@ -426,34 +433,26 @@ func (s *leakSearch) plantImportedSecrets(agent talkativeAgent) {
 	}
 }
 
-// secretField matches the JSON names of the fields that carry a secret.
-var secretField = regexp.MustCompile(`^(secret|token|passphrase|password)$`)
-
-// plantInEveryRequest sends each request that has a secret field with nothing but that field. It
-// covers the routes that are added later.
-func (s *leakSearch) plantInEveryRequest() {
-	for _, route := range api.Routes {
-		if route.In == nil || reflect.TypeOf(route.In).Kind() != reflect.Struct {
-			continue
-		}
-		for _, field := range reflect.VisibleFields(reflect.TypeOf(route.In)) {
-			if name, _, _ := strings.Cut(field.Tag.Get("json"), ","); secretField.MatchString(name) {
-				body := fmt.Appendf(nil, `{%q: %q}`, name, s.plant(name+" of "+route.Pattern()))
-				s.request(s.node, route.Method, wildcard.ReplaceAllString(route.Path, "x"), body)
-			}
-		}
-	}
-}
-
 var wildcard = regexp.MustCompile(`\{\w+\}`)
 
-// searchRoutes calls every GET route on every node. A wildcard gets the name of each planted object.
-func (s *leakSearch) searchRoutes() {
-	names := []string{"n1", "n2", "data", "app", "share", "imported", "fails-start", "web1", "team", "monitor",
-		"printed", "alice", "bmc", "hook", "mail"}
-	for _, target := range listItems(s.t, s.node, "target", "list") {
-		names = append(names, fmt.Sprint(target["iqn"]))
+// pathsOf returns the paths of a route. A wildcard gets the name of each planted object.
+func (s *leakSearch) pathsOf(route api.Route) map[string]bool {
+	if s.objects == nil {
+		s.objects = []string{"n1", "n2", "data", "app", "client", "share", "imported", "fails-start", "web1", "team", "monitor",
+			"printed", "alice", "bmc", "hook", "mail", "vault", "planted"}
+		for _, target := range listItems(s.t, s.node, "target", "list") {
+			s.objects = append(s.objects, fmt.Sprint(target["iqn"]))
+		}
 	}
+	paths := map[string]bool{}
+	for _, name := range s.objects {
+		paths[wildcard.ReplaceAllLiteralString(route.Path, url.PathEscape(name))] = true
+	}
+	return paths
+}
+
+// searchRoutes calls every GET route on every node.
+func (s *leakSearch) searchRoutes() {
 	for _, route := range api.Routes {
 		// searchStream covers PathWatch. PathWebSession responds only to a browser's session, so
 		// the tests of package console search it. searchRecoveredSite covers PathSiteRecovery.
@@ -461,10 +460,7 @@ func (s *leakSearch) searchRoutes() {
 			slices.Contains([]string{api.PathNodeSecret, api.PathWatch, api.PathWebSession, api.PathSiteRecovery}, route.Path) {
 			continue
 		}
-		paths := map[string]bool{}
-		for _, name := range names {
-			paths[wildcard.ReplaceAllLiteralString(route.Path, url.PathEscape(name))] = true
-		}
+		paths := s.pathsOf(route)
 		answered := false
 		query := map[string]string{api.PathEvents: "?follow=0", api.PathAudit: "?limit=1000"}[route.Path]
 		for path := range paths {
@@ -568,7 +564,7 @@ func (s *leakSearch) searchFiles(expected ...string) {
 	}
 	for _, dir := range dirs {
 		_ = filepath.WalkDir(dir, func(path string, entry fs.DirEntry, err error) error { // the function returns no error
-			if err == nil && entry.Type().IsRegular() {
+			if err == nil && entry.Type().IsRegular() && entry.Name() != "clusterd.toml" { // the test has written that file
 				data, err := os.ReadFile(path) // a temporary file may be gone
 				searched[entry.Name()] = err == nil
 				s.check(path, data)

@@ -130,9 +130,10 @@ func (q *Disk) Fit() (score, need int, fit bool) {
 // heuristic runs one heuristic command periodically.
 func (q *Disk) heuristic(ctx context.Context, i int, h config.Heuristic) {
 	every := cmp.Or(h.Interval.D(), 2*time.Second)
+	args, environment := run.Shell(h.Program)
 	for {
 		began := q.clock.Now()
-		_, err := run.Program{Args: []string{"/bin/sh", "-c", h.Program}, Stdout: io.Discard, Stderr: io.Discard,
+		_, err := run.Program{Args: args, Env: environment, Stdout: io.Discard, Stderr: io.Discard,
 			Group: run.NewGroup, Timeout: every, AwaitExit: true, KeepLocale: true}.Run(ctx)
 		if ctx.Err() != nil {
 			return

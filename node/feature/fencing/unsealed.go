@@ -10,16 +10,24 @@ import (
 )
 
 // Release 0.2.0 recognized a secret option only by its name. The devices and methods that it stored
-// can therefore have a password inside a value, such as a URL. This file keeps those out of the
-// output.
+// can therefore have a password inside a value, such as a URL. Releases up to 0.4.0 also
+// recognized fewer names. This file keeps those secrets out of the output.
 
 // MaskPasswords returns a copy of options in which the passwords inside the values are masked.
 func MaskPasswords(options map[string]string) map[string]string {
 	out := maps.Clone(options)
 	for k, v := range options {
-		out[k] = redact.Text(v)
+		out[k] = masked(k, v)
 	}
 	return out
+}
+
+// masked returns the value of an option without its secrets.
+func masked(name, value string) string {
+	if agent.Secret(name) {
+		return redact.Mask
+	}
+	return redact.Text(value)
 }
 
 // SplitSecrets returns the device without the options that contain a password, and these options
@@ -52,7 +60,7 @@ func KeepPasswords(u fencing.Use, old fencing.Ways) (_ fencing.Use, refused []st
 		}
 		i := slices.IndexFunc(before, func(b fencing.Use) bool {
 			was, had := b.Params[k]
-			return had && b.Device == u.Device && b.Plug == u.Plug && (v == was || v == redact.Text(was))
+			return had && b.Device == u.Device && b.Plug == u.Plug && (v == was || v == masked(k, was))
 		})
 		if i < 0 {
 			refused = append(refused, k)

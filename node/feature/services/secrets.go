@@ -10,7 +10,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/service/secret"
 )
 
-// sealStored seals the secret parameters that release 0.2.0 has stored in cleartext.
+// sealStored seals the secret parameters that an earlier release has stored in cleartext.
 func (s *services) sealStored(ctx context.Context) {
 	for _, x := range s.state().List() {
 		if x.Sealed != nil || !secret.InClear(&x.Spec) {

@@ -58,8 +58,13 @@ func localSpec(started *service.Spec, s *service.Service, key seal.Key) (_ servi
 	for _, source := range sources {
 		if service.SameSecrets(started, source) {
 			spec.Sealed = source.Sealed
-			if open, err := secret.Open(&spec, key); err == nil {
-				return open, !secret.Locked(&open)
+			open, err := secret.Open(&spec, key)
+			if err == nil {
+				// The state file also masks the secrets that an earlier release has stored without sealing them.
+				open, err = secret.Inherit(&open, source)
+			}
+			if err == nil && !secret.Locked(&open) {
+				return open, true
 			}
 		}
 	}

@@ -3,6 +3,7 @@ package services
 import (
 	"crypto/rand"
 	"encoding/json"
+	"maps"
 	"strings"
 	"testing"
 
@@ -48,5 +49,27 @@ func TestOldStateFileLosesItsSecrets(t *testing.T) {
 	if text := string(data); err != nil || !r.unsaved || strings.Contains(text, "Tr0ub4dor") ||
 		!strings.Contains(text, "cannot log in with ***") {
 		t.Errorf("unsaved %t, error %v, state file %s", r.unsaved, err, text)
+	}
+}
+
+// An earlier release has sealed one parameter, and has not recognized the other as a secret.
+func TestAWorkerRecoversASecretThatWasNotSealed(t *testing.T) {
+	key, _ := seal.New(rand.Reader)
+	stored, err := secret.Seal(&service.Spec{Name: "db", Resources: []service.Resource{
+		{Type: "ocf:a:b", Name: "b", Params: map[string]string{"passwd": "sealed"}}}}, nil, key)
+	if err != nil {
+		t.Fatal(err)
+	}
+	stored.Resources[0].Params["run_opts"] = "-e PGPASSWORD=clear"
+	if !secret.Locked(&stored) {
+		t.Error("the configuration counts as open before its sealed parameter was opened")
+	}
+	open, err := secret.Open(&stored, key)
+	if err != nil {
+		t.Fatal(err)
+	}
+	got, changed := localSpec(new(secret.Masked(&open)), &service.Service{Spec: open}, key)
+	if !changed || !maps.Equal(got.Resources[0].Params, open.Resources[0].Params) {
+		t.Errorf("the next worker has %v, want %v", got.Resources[0].Params, open.Resources[0].Params)
 	}
 }
