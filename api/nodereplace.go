@@ -4,7 +4,7 @@ package api
 const PathNodeReplace = PathNodes + "/{name}/replace"
 
 // RouteReplaceNode prepares the replacement of a lost node.
-var RouteReplaceNode = declare[Named[NodeReplace], NodeReplaced]("POST", PathNodeReplace, ForAdmins, critical,
+var RouteReplaceNode = declare[Named[NodeReplace], NodeReplaced]("POST", PathNodeReplace, ForAdmins, critical.largeBody(),
 	"removes a fenced node with all its replicas, and returns a join token for its replacement; may be repeated")
 
 // NodeReplace requests the replacement of a lost node.

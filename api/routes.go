@@ -137,17 +137,18 @@ var (
 	RouteConfirmFence     = declare[FenceAck, Done]("POST", PathFenceAck, ForAdmins, privileged.confirm(ConfirmFence), "")
 	RouteListFenceDevices = declare[None, List[FenceDevice]]("GET", PathFenceDevices, ForReaders, watched,
 		"omits the secrets")
-	RouteSetFenceDevice    = declare[FenceDeviceSet, FenceDevice]("POST", PathFenceDevices, ForAdmins, privileged, "")
+	RouteSetFenceDevice    = declare[FenceDeviceSet, FenceDevice]("POST", PathFenceDevices, ForAdmins, privileged.largeBody(), "")
 	RouteDeleteFenceDevice = declare[ByName, Done]("DELETE", PathFenceDevices+"/{name}", ForAdmins, critical, "")
 	RouteListFenceMethods  = declare[None, List[FenceMethods]]("GET", PathFenceMethods, ForReaders, watched, "")
-	RouteSetFenceMethods   = declare[FenceMethods, FenceMethods]("POST", PathFenceMethods, ForAdmins, privileged, "")
+	RouteSetFenceMethods   = declare[FenceMethods, FenceMethods]("POST", PathFenceMethods, ForAdmins, privileged.largeBody(), "")
 	RouteRunFence          = declare[FenceRun, Done]("POST", PathFenceRun, ForAdmins, privileged, "")
 	RouteTestFence         = declare[FenceTest, FenceTested]("POST", PathFenceTest, ForAdmins, routine, "")
 	RouteUnfence           = declare[Unfence, FenceTested]("POST", PathFenceUnfence, ForAdmins, privileged, "")
 	RouteExportClusterConf = declare[ClusterConfQuery, ClusterConfExport]("GET", PathClusterConf, ForReaders,
 		view.raisedBy("secrets", ForAdmins, shellOnly),
 		"?secrets=1 includes the passwords of fence devices and requires an administrator")
-	RouteImportClusterConf = declare[ClusterConfImport, ClusterConfImported]("POST", PathClusterConf, ForAdmins, privileged, "")
+	RouteImportClusterConf = declare[ClusterConfImport, ClusterConfImported]("POST", PathClusterConf, ForAdmins,
+		privileged.largeBody(), "")
 )
 
 // EventQuery selects the events of a node.

@@ -52,7 +52,10 @@ type Rules struct {
 	Topic bool
 	// AcceptUnknown makes an unknown query parameter a warning instead of an error.
 	AcceptUnknown bool
-	// MaxBody raises the limit on the size of the body, in bytes. The audit log omits such a body.
+	// LargeBody lets the document of a user have 4 MiB instead of 256 KiB. Decoding multiplies that size,
+	// so it is only for routes of administrators.
+	LargeBody bool
+	// MaxBody raises the limit on the size of the body further, in bytes. The audit log omits such a body.
 	MaxBody int64
 	// Format is the cluster format that the route requires for Feature, such as "tenants". It is 0 if
 	// the route works in every format that a running cluster can have.
@@ -166,6 +169,7 @@ func (r Rules) audit(a AuditRule) Rules     { r.Audit = a; return r }
 func (r Rules) browser(b BrowserRule) Rules { r.Browser = b; return r }
 func (r Rules) confirm(c ConfirmRule) Rules { r.Confirm = c; return r }
 func (r Rules) kind(k RouteKind) Rules      { r.Kind = k; return r }
+func (r Rules) largeBody() Rules            { r.LargeBody = true; return r }
 func (r Rules) topic() Rules                { r.Topic = true; return r }
 func (r Rules) strictQuery() Rules          { r.AcceptUnknown = false; return r }
 

@@ -22,12 +22,12 @@ const PathServiceEvacuation = "/v1/service-evacuation"
 var (
 	RouteListServices = declare[None, List[Service]]("GET", PathServices, ForReaders, watched, "")
 	RouteGetService   = declare[ByName, Service]("GET", PathServices+"/{name}", ForReaders, watched, "")
-	RouteAddService   = declare[ServiceAdd, Service]("POST", PathServices, ForAdmins, privileged, "")
-	RouteCheckService = declare[ServiceAdd, Done]("POST", PathServiceCheck, ForAdmins, routine,
+	RouteAddService   = declare[ServiceAdd, Service]("POST", PathServices, ForAdmins, privileged.largeBody(), "")
+	RouteCheckService = declare[ServiceAdd, Done]("POST", PathServiceCheck, ForAdmins, routine.largeBody(),
 		"changes nothing; checks the name, parameters and packages of a service whose volumes may not exist yet")
 	RouteChangeService = declare[Named[ServiceChange], Service]("POST", PathServices+"/{name}", ForOperators, routine,
 		"returns when the change is recorded; GET reports the progress")
-	RouteEditService = declare[Named[ServiceEdit], Service]("POST", PathServices+"/{name}/edit", ForAdmins, privileged,
+	RouteEditService = declare[Named[ServiceEdit], Service]("POST", PathServices+"/{name}/edit", ForAdmins, privileged.largeBody(),
 		"returns when the edit is recorded; the service has `editing` until its node has applied it")
 	RouteRemoveService = declare[ByName, Done]("DELETE", PathServices+"/{name}", ForAdmins, destructive,
 		"the service must be disabled and stopped")

@@ -10,9 +10,9 @@ const PathSiteRecovery = "/v1/site-recovery"
 var (
 	RouteGetSiteRecovery  = declare[None, SiteRecovery]("GET", PathSiteRecovery, ForAdmins, view, "")
 	RoutePlanSiteRecovery = declare[SiteRecover, SiteRecovery]("POST", PathSiteRecovery+"/plan", ForAdmins,
-		shellOnly, "changes nothing")
+		shellOnly.largeBody(), "changes nothing")
 	RouteRecoverSite = declare[SiteRecover, SiteRecovery]("POST", PathSiteRecovery, ForAdmins,
-		shellOnly, "starts or resumes the recovery, and does not wait for it")
+		shellOnly.largeBody(), "starts or resumes the recovery, and does not wait for it")
 	RouteConfirmSiteRecovery = declare[None, SiteRecovery]("POST", PathSiteRecovery+"/confirm", ForAdmins,
 		shellOnly, "starts the items that could harm the original site, and does not wait for them")
 	RouteForgetSiteRecovery = declare[None, Done]("DELETE", PathSiteRecovery, ForAdmins,

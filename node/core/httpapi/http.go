@@ -111,6 +111,17 @@ const (
 // MaxBody is the maximum size of a request body in bytes.
 const MaxBody = 4 << 20
 
+// maxDocument limits a user's request to a route without api.Rules.LargeBody, in bytes.
+const maxDocument = 256 << 10
+
+// UserBodyLimit returns the size in bytes that the body of a user's request to a route may have.
+func UserBodyLimit(route *api.Declaration) int64 {
+	if route.LargeBody || route.MaxBody > 0 || route.Kind == api.KindBytes {
+		return max(MaxBody, route.MaxBody)
+	}
+	return maxDocument
+}
+
 // Local adds the peer credentials of a unix connection to ctx.
 func Local(ctx context.Context, c net.Conn) context.Context {
 	cred, err := sockname.Peer(c)

@@ -51,12 +51,12 @@ type Origin struct {
 
 // add writes the entry of a request to the journal, and queues it for the cluster. The result is
 // closed when the entry is replicated. The entry has no error message, which could quote a secret.
-func (q *AuditQueue) add(r *http.Request, at Origin, doc document, failure *api.Error) <-chan struct{} {
+func (q *AuditQueue) add(r *http.Request, route *api.Declaration, at Origin, doc document, failure *api.Error) <-chan struct{} {
 	c := httpapi.CallerOf(r.Context())
 	e := records.AuditEntry{Nonce: rand.Text()[:12], Time: at.Clock.Wall().UTC(),
 		Kind: string(c.Principal.Kind), Name: c.Principal.Name, Credential: credentialID(c.Principal),
 		Address: localnode.WithoutPort(r.RemoteAddr), Node: at.Node,
-		Method: r.Method, Path: auditText(r.URL.RequestURI()), Request: doc.redacted(), Result: api.AuditOK,
+		Method: r.Method, Path: auditedPath(r.URL, route), Request: doc.redacted(), Result: api.AuditOK,
 		Viewer: c.Principal.Role == api.RoleViewer}
 	if c.Local {
 		e.Address, e.Login = "local", loginOf(r.Context())

@@ -4,19 +4,14 @@ import (
 	"bytes"
 	"encoding/json"
 	"reflect"
-	"regexp"
 	"strconv"
 	"strings"
 
 	"github.com/blockhouse-san/blockhouse/api"
-	"github.com/blockhouse-san/blockhouse/internal/redact"
 )
 
 // maxField limits a string in a request, in bytes, unless its field has the tag maxlen.
 const maxField = 4 << 10
-
-// maxAudited limits the request and the path in an audit entry, in bytes.
-const maxAudited = 1024
 
 // document is a request's body, decoded and as canonical JSON. The tree has only known fields, under
 // their own names.
@@ -114,57 +109,4 @@ func (d document) checkLengths() (err error) {
 		return text
 	})
 	return err
-}
-
-// redacted returns the document as JSON without its secrets. It masks every string that its field
-// does not declare as public, so that a new field cannot leak a secret.
-func (d document) redacted() string {
-	if d.tree == nil {
-		return ""
-	}
-	b, err := json.Marshal(rewrite(d.tree, reflect.TypeOf(d.body), field{}, func(in field, text string) string {
-		switch in.tag.Get("audit") {
-		case "show":
-			return redact.Text(text)
-		case "address":
-			return withoutCredentials(text)
-		}
-		return redact.Mask
-	}))
-	if err != nil || string(b) == "{}" {
-		return ""
-	}
-	return auditText(string(b))
-}
-
-// withoutCredentials masks the parts of an address or URL that can hold a secret: what precedes an
-// at sign, and the query.
-func withoutCredentials(text string) string {
-	if at := strings.LastIndexByte(text, '@'); at >= 0 {
-		scheme, _, isURL := strings.Cut(text[:at], "://")
-		text = redact.Mask + text[at:]
-		if isURL {
-			text = scheme + "://" + text
-		}
-	}
-	if before, _, ok := strings.Cut(text, "?"); ok {
-		return before + "?" + redact.Mask
-	}
-	if strings.HasPrefix(text, "bh1-") { // a join token in the place of an address
-		return redact.Mask
-	}
-	return text
-}
-
-// joinToken matches the text of a pki.Token. Its group is the part that is not secret.
-var joinToken = regexp.MustCompile(`(?i)(bh1-[a-z2-7]{8}-)[a-z2-7]{16,}[a-z2-7-]*`)
-
-// auditText returns a path or a document as the audit log stores it: within maxAudited, and without
-// a join token that the caller has given in the wrong place, for example as the ID of a token.
-func auditText(text string) string {
-	text = joinToken.ReplaceAllString(text, "${1}"+redact.Mask)
-	if len(text) <= maxAudited {
-		return strings.ToValidUTF8(text, "")
-	}
-	return strings.ToValidUTF8(text[:maxAudited], "") + "…"
 }

@@ -92,7 +92,7 @@ func TestFieldLengths(t *testing.T) {
 			if err := doc.checkLengths(); (err != nil) != (n > tc.limit) {
 				t.Errorf("%s of %d bytes: %v", name, n, err)
 			}
-			if got := len(doc.redacted()); got > maxAudited+len("…") {
+			if got := len(doc.redacted()); got > maxAuditedRequest {
 				t.Errorf("%s of %d bytes: the audit entry has %d bytes", name, n, got)
 			}
 		}

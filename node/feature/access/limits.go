@@ -92,12 +92,12 @@ func (a *Access) mayAuditDenial(p api.Principal) bool {
 	return a.budgetOf(p).denials.Allow()
 }
 
-func bodyLimit(p api.Principal) int64 {
+func bodyLimit(p api.Principal, route *api.Declaration) int64 {
 	switch p.Kind {
 	case api.KindHost:
 		return maxHostBody
 	case api.KindTenant:
 		return maxTenantBody
 	}
-	return httpapi.MaxBody
+	return httpapi.UserBodyLimit(route)
 }

@@ -73,7 +73,7 @@ func (a *Access) Serve(w http.ResponseWriter, r *http.Request, route *api.Declar
 func (a *Access) announced(route *api.Declaration, h http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		doc, _ := readDocument(w, r, route) // the same body has already been read without an error
-		a.awaitAudit(a.audit.add(r, a.origin(), doc, &api.Error{Code: api.AuditStarted}))
+		a.awaitAudit(a.audit.add(r, route, a.origin(), doc, &api.Error{Code: api.AuditStarted}))
 		h.ServeHTTP(w, r)
 	})
 }
@@ -92,8 +92,23 @@ func (a *Access) awaitAudit(stored <-chan struct{}) {
 // Denied writes the audit entry of a request that its authenticated caller may not make.
 func (a *Access) Denied(r *http.Request, route *api.Declaration, err error) {
 	if c := httpapi.CallerOf(r.Context()); fromClient(c) && route.Audit != api.AuditNever && a.mayAuditDenial(c.Principal) {
-		a.audit.add(r, a.origin(), document{}, httpapi.Error(err))
+		a.audit.add(r, route, a.origin(), a.deniedDocument(r, route, c.Principal), httpapi.Error(err))
 	}
+}
+
+// deniedDocument reads the body of a denied request, because many requests name their object only
+// there. The caller can delay the body, so the request counts as in progress meanwhile.
+func (a *Access) deniedDocument(r *http.Request, route *api.Declaration, p api.Principal) document {
+	if route.In == nil || route.MaxBody > 0 || route.Kind == api.KindBytes {
+		return document{}
+	}
+	release, err := a.admit(p, false)
+	if err != nil {
+		return document{}
+	}
+	defer release()
+	body, _ := io.ReadAll(io.LimitReader(r.Body, maxTenantBody)) // an incomplete body gives the empty document
+	return parseDocument(route.In, body)
 }
 
 func (a *Access) origin() Origin {
@@ -138,7 +153,7 @@ func (q *AuditQueue) serve(w http.ResponseWriter, r *http.Request, route *api.De
 	if !audited(r, route, doc, failure) {
 		return nil
 	}
-	stored := q.add(r, at, doc, failure)
+	stored := q.add(r, route, at, doc, failure)
 	if failure != nil && (failure.Code == api.CodeNoQuorum || failure.Code == api.CodeTimeout) {
 		return nil
 	}
@@ -150,7 +165,7 @@ func readDocument(w http.ResponseWriter, r *http.Request, route *api.Declaration
 	if route.MaxBody > 0 || route.Kind == api.KindBytes { // the router or the handler applies the limit
 		return document{}, nil
 	}
-	limit := bodyLimit(httpapi.CallerOf(r.Context()).Principal)
+	limit := bodyLimit(httpapi.CallerOf(r.Context()).Principal, route)
 	body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, limit))
 	if _, tooLarge := errors.AsType[*http.MaxBytesError](err); tooLarge {
 		return document{}, api.Errorf(api.CodeUsage, "", "the request is too large: the limit is %d KiB", limit>>10).

@@ -41,5 +41,5 @@ func (a *Access) resolveSession(c httpapi.Certificate) verdict {
 func (a *Access) Audit(r *http.Request, p api.Principal, path string) {
 	r = httpapi.WithCaller(r.Clone(r.Context()), httpapi.Caller{Principal: p})
 	r.URL.Path, r.URL.RawPath = path, ""
-	a.awaitAudit(a.audit.add(r, a.origin(), document{}, nil))
+	a.awaitAudit(a.audit.add(r, new(api.Declaration), a.origin(), document{}, nil))
 }

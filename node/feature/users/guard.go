@@ -131,7 +131,7 @@ func (u *Users) checkBrowser(w http.ResponseWriter, r *http.Request, route *api.
 		return errUnconfirmed("type %q to confirm this request", want)
 	}
 
-	body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, httpapi.MaxBody))
+	body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, httpapi.UserBodyLimit(route)))
 	if err == nil {
 		body, err = withOperator(route.Route, body, s.User)
 	}
