@@ -15,7 +15,7 @@ var (
 		"also finds the recent backup jobs and exports; a task that is not found may have succeeded or failed")
 	// Browsers use the routes of the kinds, which have their own confirmations.
 	RouteStopTask = declare[ByID, Done]("POST", PathTasks+"/{id}/stop", ForOperators, shellOnly.strictQuery(),
-		"needs the right for the task's own stop command, and refuses a kind that cannot be stopped")
+		"needs the right for the route that stops the task, and refuses a kind that cannot be stopped")
 )
 
 // TaskKind identifies what a Task does. Kinds are only ever appended.

@@ -37,7 +37,7 @@ var (
 		"lists the unfinished and the recent jobs")
 	RouteGetBackupJob  = declare[ByID, BackupJob]("GET", PathBackupJobs+"/{id}", ForReaders, watched, "")
 	RouteStopBackupJob = declare[ByID, BackupJob]("POST", PathBackupJobs+"/{id}/stop", ForOperators, routine,
-		"does not wait until the job has stopped")
+		"does not wait until the job has stopped; a restore in place requires an administrator")
 )
 
 // RepositoryAdd makes a backup repository known to the cluster.

@@ -101,8 +101,9 @@ var stopWarnings = map[api.TaskKind]string{
 
 func (a *app) taskStopCmd() *cobra.Command {
 	c := a.verb("stop TASK", "Stop a task", nil)
-	c.Long = `Stop a task. The effect and the required role are those of the command that
-"clusteradm task show" prints. Stopping an evacuation therefore undrains the node.
+	c.Long = `Stop a task. The effect is that of the command that "clusteradm task show"
+prints. Stopping an evacuation therefore undrains the node. A rollback, a restore
+in place and another user's import need an administrator.
 For a kind that cannot be stopped, the command fails and explains why.
 
 ` + taskKindsHelp

@@ -1,6 +1,7 @@
 package features
 
 import (
+	"net/url"
 	"testing"
 
 	"github.com/blockhouse-san/blockhouse/api"
@@ -30,6 +31,10 @@ func TestAnImportBelongsToItsUser(t *testing.T) {
 		owner.OK("POST", path+"/data?offset=0", data, nil)
 		owner.OK("POST", path+"/finish", nil, nil)
 		owner.OK("DELETE", begin("b"), nil, nil)
+		begin("d")
+		stop := api.PathTasks + "/" + url.PathEscape("import/d"+n.Name) + "/stop"
+		other.Fails("denied role", "POST", stop, nil)
+		owner.OK("POST", stop, nil, nil)
 		cluster.NewCaller(t, n.API()).OK("DELETE", begin("c"), nil, nil)
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net/http"
 	"net/http/httptest"
+	"net/url"
 	"os"
 	"path/filepath"
 	"strings"
@@ -247,6 +248,9 @@ func TestRestoreInPlaceIsGuardedUntilItEnds(t *testing.T) {
 	restore := s.restore
 	id := s.start()
 	s.run(false, restore, "is already restoring")
+	operator := newCaller(t, s.c.Leader(), "ann", api.RoleOperator)
+	operator.Fails("denied role", "POST", api.PathBackupJobs+"/"+id+"/stop", nil)
+	operator.Fails("denied role", "POST", api.PathTasks+"/"+url.PathEscape("backup-restore/"+id)+"/stop", nil)
 	s.admin("backup job stop " + id)
 	s.ended(id)
 	await(t, s.c, api.PathVolumes, "only db is left", func(l api.List[api.Volume]) bool { return len(l.Items) == 1 })

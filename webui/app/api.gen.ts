@@ -5338,7 +5338,7 @@ export interface Routes {
   /** lists the unfinished and the recent jobs */
   "GET /v1/backup-jobs": { request: undefined; response: List<BackupJob> };
   "GET /v1/backup-jobs/{id}": { request: undefined; response: BackupJob };
-  /** does not wait until the job has stopped */
+  /** does not wait until the job has stopped; a restore in place requires an administrator */
   "POST /v1/backup-jobs/{id}/stop": { request: undefined; response: BackupJob };
   "GET /v1/backup-repositories": { request: undefined; response: List<Repository> };
   /** opens the repository at the location, or creates one if there is none */
@@ -5674,7 +5674,7 @@ export interface Routes {
   "GET /v1/tasks": { request: undefined; response: List<Task> };
   /** also finds the recent backup jobs and exports; a task that is not found may have succeeded or failed */
   "GET /v1/tasks/{id}": { request: undefined; response: Task };
-  /** needs the right for the task's own stop command, and refuses a kind that cannot be stopped */
+  /** needs the right for the route that stops the task, and refuses a kind that cannot be stopped */
   "POST /v1/tasks/{id}/stop": { request: undefined; response: Done };
   /** creates the tenant and its first token */
   "POST /v1/tenants": { request: TenantCreate; response: TenantToken };

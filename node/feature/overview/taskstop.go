@@ -57,10 +57,7 @@ func (s stopper) stop(ctx context.Context, p status.View, t api.Task) (api.Done,
 		return call(ctx, s, api.RouteSetDrain, api.Named[api.NodeDrainSet]{Name: t.Name})
 	case api.TaskImport:
 		// The stop command is "volume delete", but its route would also delete a volume that has just become
-		// complete.
-		if err := s.mayCall(httpapi.CallerOf(ctx), api.RouteDeleteVolume.Who); err != nil {
-			return done, err
-		}
+		// complete. This route lets an operator stop only the operator's own import.
 		return call(ctx, s, api.RouteAbortImport, api.ByID{ID: p.Storage.FindVolume(t.Name).Config.UUID})
 	case api.TaskBackup, api.TaskBackupVerify, api.TaskBackupRestore, api.TaskBackupRemove:
 		_, err := call(ctx, s, api.RouteStopBackupJob, api.ByID{ID: strings.TrimPrefix(t.ID, string(t.Kind)+"/")})

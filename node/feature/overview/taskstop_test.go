@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
 	"github.com/blockhouse-san/blockhouse/node/feature"
@@ -16,7 +17,8 @@ import (
 
 // Each kind of task either needs the right of its own stop command, or has a reason why it cannot be stopped.
 func TestEveryKindIsStoppedOrExplained(t *testing.T) {
-	rights := map[api.TaskKind]api.Who{api.TaskRollback: api.ForAdminsAndTenants, api.TaskImport: api.ForAdminsAndTenants}
+	rights := map[api.TaskKind]api.Who{api.TaskRollback: api.ForAdminsAndTenants}
+	p := status.View{Storage: &storage.State{Volumes: map[string]*storage.Volume{"v": {Name: "v"}}}}
 	files, _ := filepath.Glob("../../../api/*.go")
 	kinds := 0
 	for _, file := range files {
@@ -32,7 +34,7 @@ func TestEveryKindIsStoppedOrExplained(t *testing.T) {
 				needed = who
 				return denied
 			}}
-			_, err := s.stop(t.Context(), status.View{}, api.Task{Kind: kind, State: api.TaskRunning})
+			_, err := s.stop(t.Context(), p, api.Task{Kind: kind, Name: "v", State: api.TaskRunning})
 			want, special := rights[kind]
 			if !special {
 				want = api.ForOperators

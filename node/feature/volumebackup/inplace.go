@@ -440,3 +440,15 @@ func unrecordedRestores(s *storage.State) (out []api.Problem) {
 	slices.SortFunc(out, func(a, b api.Problem) int { return cmp.Compare(a.Name, b.Name) })
 	return out
 }
+
+// checkRightToStop returns an error if the job is a restore in place and the caller could not start one.
+func (b *Backups) checkRightToStop(who api.Principal, id string) error {
+	s, err := b.state()
+	if err != nil {
+		return err
+	}
+	if j := s.job(id); j == nil || j.Replace == nil {
+		return nil
+	}
+	return who.Require(api.RoleAdmin, "stop a restore in place")
+}

@@ -101,7 +101,10 @@ func (b *Backups) routes(mux *httpapi.Router) {
 	httpapi.Read(mux, api.RouteGetBackupJob, func(_ context.Context, _ api.Principal, req api.ByID) (api.BackupJob, error) {
 		return b.Job(req.ID)
 	})
-	httpapi.Change(mux, api.RouteStopBackupJob, func(ctx context.Context, _ api.Principal, req api.ByID) (api.BackupJob, error) {
+	httpapi.Change(mux, api.RouteStopBackupJob, func(ctx context.Context, who api.Principal, req api.ByID) (api.BackupJob, error) {
+		if err := b.checkRightToStop(who, req.ID); err != nil {
+			return api.BackupJob{}, err
+		}
 		return b.Stop(ctx, req.ID)
 	})
 	httpapi.Direct(mux, routeStep, b.handleStep)
