@@ -134,6 +134,11 @@ func (a *app) hostTokenCreateCmd() *cobra.Command {
 			switch h, err := a.findHost(ctx, name); { // the host may have kept a restriction
 			case err == nil && !h.Restricted:
 				allowed = "disks"
+				if warning != "" {
+					warning += "; "
+				}
+				warning += "the token is not limited to volumes, so host " + name + " can attach any free volume; to limit it, run " +
+					advice.Run("host set %s --volume VOLUME", name)
 			case err == nil && h.Volumes != "":
 				allowed, first = "only "+strings.Join(h.Volumes.List(), ", "), h.Volumes.List()[0]
 			}
@@ -149,7 +154,8 @@ clusteradm, open-iscsi and multipath-tools, and must be able to reach the nodes
 on port 7420.
 
 Use --volume to restrict the token to specific volumes. Without that flag, a new
-host may attach any free volume, and an existing host keeps its restriction.
+host may attach any free volume, and the command warns of that. An existing host
+keeps its restriction.
 
 A host has one token, so a new token immediately invalidates the previous one.
 Without --replace, the command asks first on a terminal, and warns in a script.
@@ -158,7 +164,7 @@ gets a new CHAP secret when the host attaches it with the new token.`
 	c.Example = "  clusteradm host token create web1 web1.token --volume www"
 	c.ValidArgsFunction = nil
 	c.Flags().StringSliceVar(&volumes, "volume", nil, "allow only this volume; repeat the flag for several")
-	c.Flags().BoolVar(&replace, "replace", false, "invalidate the host's previous token without a prompt or a warning")
+	c.Flags().BoolVar(&replace, "replace", false, "invalidate the host's previous token without a prompt or a warning about that")
 	valid.addTo(c)
 	return c
 }

@@ -43,6 +43,7 @@ func (a *app) nodeReplaceCmd() *cobra.Command {
 	})
 	c.Long = `Remove a node that is dead or was reinstalled, together with all its replicas,
 and print the command with which the new machine joins. The node must be fenced.
+The join token allows only the roles that the node had.
 
 The volumes keep their number of replicas. The cluster rebuilds them as soon as a
 node can take them, even if self-healing is off. A machine that joins under the

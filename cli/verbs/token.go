@@ -24,7 +24,7 @@ func (a *app) tokenView() view[api.Token] {
 			{head: "EXPIRES", cell: func(t api.Token) string { return when(t.Expires) }},
 			{head: "EXPIRES-IN", cell: func(t api.Token) string { return span(t.Expires.Sub(a.Now())) }},
 			{head: "USES", right: true, cell: func(t api.Token) string { return strconv.Itoa(t.Uses) }},
-			{head: "ROLES", wide: true, cell: func(t api.Token) string { return join(t.Roles.List()) }},
+			{head: "ROLES", cell: func(t api.Token) string { return join(t.Roles.List()) }},
 		},
 		more: func(w io.Writer, _ *app, t api.Token) {
 			if t.Secret != "" {

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/internal/advice"
+	"github.com/blockhouse-san/blockhouse/internal/clusterformat"
 	"github.com/blockhouse-san/blockhouse/internal/mutation"
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 )
@@ -196,9 +197,9 @@ func (m *Machine) IsOut(node string) bool {
 func (*Machine) ID() fsm.ID { return fsm.Members }
 
 // Version implements fsm.Machine. Version 2 added portals, version 3 node secrets, version 4
-// floating addresses, version 5 member keys and version 6 reported initiator names and second
-// addresses.
-func (*Machine) Version() uint32 { return 6 }
+// floating addresses, version 5 member keys, version 6 reported initiator names and second
+// addresses, and version 7 the roles of removed nodes.
+func (*Machine) Version() uint32 { return 7 }
 
 // SectionVersion implements fsm.Sectioned.
 func (*Machine) SectionVersion(format uint32) uint32 {
@@ -207,8 +208,10 @@ func (*Machine) SectionVersion(format uint32) uint32 {
 		return 4
 	case format < FormatWithInitiators:
 		return 5
+	case format < clusterformat.RemovedRoles:
+		return 6
 	}
-	return 6
+	return 7
 }
 
 // Snapshot implements fsm.Machine.
@@ -583,6 +586,9 @@ func (m *Machine) remove(index uint64, c *Remove) (any, error) {
 		return nil, err
 	}
 	t := &Tombstone{Incarnation: r.Incarnation, Index: r.Index, Removed: index}
+	if m.Format() >= clusterformat.RemovedRoles {
+		t.Roles = r.Roles
+	}
 	if r.Status == Fenced {
 		t.EvictEpoch, t.InitiatorName, t.BootID = r.EvictEpoch, r.InitiatorName, r.BootID
 		t.RevokedInitiators, t.InitiatorsReleased = strings.Join(r.RevokedInitiators, "\n"), r.InitiatorsReleased

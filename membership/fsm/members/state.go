@@ -151,6 +151,8 @@ type Tombstone struct {
 	Incarnation uint64 `json:"incarnation"`
 	Index       int    `json:"index"`
 	Removed     uint64 `json:"removed"` // log index
+	// Roles has the roles that the node had. It is zero before clusterformat.RemovedRoles.
+	Roles Roles `json:"roles,omitzero"`
 	// The following fields are set for a node that was evicted. It is unknown whether its kernel
 	// was ever reset, and that kernel may still have queued writes. So targets keep refusing its
 	// initiator, and the same kernel may not join again.

@@ -6,6 +6,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/internal/seal"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
@@ -70,9 +71,22 @@ func (jo *Joins) validateJoin(q *Request) (members.AddNode, error) {
 	var err error
 	jo.Cluster().Read(func(v machines.View) {
 		add.Proof = members.StoredProof(v.Settings.Format(), q.Proof)
-		err = v.Members.Judge(&add)
+		if err = v.Members.Judge(&add); err == nil {
+			err = checkWitnessToken(v.Members.State().Tokens[add.Token], add.Node.Roles)
+		}
 	})
 	return add, err
+}
+
+// checkWitnessToken refuses a node that would get the CA key with a token for a witness. Such a token
+// includes the voter role only because a witness votes. The token t is nil if it is used up.
+func checkWitnessToken(t *members.Token, roles members.Roles) error {
+	if t == nil || t.Roles != (members.Roles{Witness: true, Voter: true}) || !keyring.Signs(roles) {
+		return nil
+	}
+	return api.Errorf(api.CodeDenied, advice.Run("token create --roles voter")+
+		", on a member; or set witness = true in [roles] of the new node's clusterd.toml",
+		"token %s allows only the witness role, but the node requests the voter role without it", t.ID)
 }
 
 // routeJoin is authenticated by the join token in the request.

@@ -19,8 +19,9 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/core/policy"
 )
 
-// nodeReplace removes a lost node with its replicas, and returns a token for the new machine. Each step
-// is committed separately, and a repeated request continues with the steps that are left.
+// nodeReplace removes a lost node with its replicas, and returns a token that gives the new machine
+// the same roles. Each step is committed separately, and a repeated request continues with the steps that
+// are left.
 func (jo *Joins) nodeReplace(ctx context.Context, _ api.Principal, req api.Named[api.NodeReplace]) (api.NodeReplaced, error) {
 	q := req.Body
 	node := req.Name
@@ -30,17 +31,37 @@ func (jo *Joins) nodeReplace(ctx context.Context, _ api.Principal, req api.Named
 	if err := jo.awaitReplaceable(ctx, node, q, min(15*time.Second, httpapi.TimeoutOf(ctx)/2)); err != nil {
 		return api.NodeReplaced{}, err
 	}
+	roles := jo.rolesOf(node).Names()
 	out, err := jo.removeLostNode(ctx, node, q)
 	if err != nil {
 		return api.NodeReplaced{}, err
 	}
-	token, err := jo.createToken(ctx, api.TokenCreate{})
+	if len(roles) == 0 {
+		out.Notes = append(out.Notes, "no join token was created, because the cluster has not kept the roles of "+node+
+			"; run "+advice.Run("token create --roles ROLES"))
+		return out, nil
+	}
+	token, err := jo.createToken(ctx, api.TokenCreate{Roles: api.WordsOf(roles...)})
 	if err != nil {
-		out.Notes = append(out.Notes, "no join token was created: "+httpapi.Error(err).Message+"; run clusteradm token create later")
+		out.Notes = append(out.Notes, "no join token was created: "+httpapi.Error(err).Message+
+			"; run "+advice.Run("token create --roles %s", strings.Join(roles, ","))+", later")
 		return out, nil
 	}
 	out.Token = &token
+	out.Notes = append(out.Notes, "the token allows only the roles that "+node+" had: "+strings.Join(roles, ", "))
 	return out, nil
+}
+
+// rolesOf returns the roles of a member or of a removed node. They are zero if they are unknown.
+func (jo *Joins) rolesOf(node string) (roles members.Roles) {
+	jo.Cluster().Read(func(v machines.View) {
+		if r, ok := v.Members.Get(node); ok {
+			roles = r.Roles
+		} else if t, ok := v.Members.Tombstone(node); ok {
+			roles = t.Roles
+		}
+	})
+	return roles
 }
 
 // awaitReplaceable returns an error if a node cannot be replaced. It waits up to limit for the obstacles
