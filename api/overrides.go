@@ -27,3 +27,9 @@ func (q ServiceChange) Overrides() bool { return q.Force }
 
 // Overrides implements Overrider.
 func (q TargetSet) Overrides() bool { return q.Force }
+
+// Overrides implements Overrider.
+func (q ACLChange) Overrides() bool { return q.Force || q.Widen }
+
+// Overrides implements Overrider.
+func (q AccountBind) Overrides() bool { return q.Force }

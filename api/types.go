@@ -356,6 +356,8 @@ type Target struct {
 	// Addresses lists the floating addresses of the target, as ADDRESS or ADDRESS/PREFIX.
 	Addresses []string `json:"addresses,omitempty" yaml:"addresses,omitempty"`
 	Warning   string   `json:"warning,omitempty" yaml:"warning,omitempty"` // about the change that was just requested
+	// Access says in one sentence who may log in. Release 0.4.0 and older omit it.
+	Access string `json:"access,omitempty" yaml:"access,omitempty"`
 }
 
 // TargetSet changes a target. An empty value in Params resets a parameter to its default. The names
@@ -549,6 +551,8 @@ type AccountBind struct {
 	Target   string `json:"target" audit:"show"`
 	Outgoing bool   `json:"outgoing,omitempty"`
 	Remove   bool   `json:"remove,omitempty"`
+	// Force binds the first incoming account even if that closes the sessions of hosts without CHAP.
+	Force bool `json:"force,omitempty"`
 }
 
 // ACL controls which initiators may see a target. An initiator must match every kind of entry that
@@ -559,14 +563,23 @@ type ACL struct {
 	Addresses  []string `json:"addresses" yaml:"addresses" audit:"show"`   // CIDR
 	// Accounts maps a name in Initiators to the only CHAP account that may log in under that name.
 	Accounts map[string]string `json:"accounts,omitempty" yaml:"accounts,omitempty" audit:"show"`
+	// Closed reports that the ACL had both names and addresses, and that the last entry of one kind was
+	// removed. All initiators are then denied unless Open is set. A request cannot set it.
+	Closed bool `json:"closed,omitempty" yaml:"closed,omitempty"`
 }
 
-// ACLChange adds and removes entries of a target's ACL.
+// ACLChange adds and removes entries of a target's ACL. A removal admits no further initiator, and an
+// addition closes no session.
 type ACLChange struct {
 	Target string `json:"target" audit:"show"`
 	Open   *bool  `json:"open,omitempty"`
 	Add    ACL    `json:"add"`
 	Remove ACL    `json:"remove"`
+	// Widen stops checking names or addresses when the last one is removed, instead of closing the ACL.
+	// Without a removal, it does that for an ACL that is closed already.
+	Widen bool `json:"widen,omitempty"`
+	// Force makes an addition even if it closes sessions, as the first name or the first address can.
+	Force bool `json:"force,omitempty"`
 }
 
 // Session is an initiator's session on one node.
@@ -719,8 +732,8 @@ type Done struct {
 	APIVersion string `json:"apiVersion" yaml:"apiVersion"`
 	Index      uint64 `json:"index" yaml:"index"`
 	Message    string `json:"message,omitempty" yaml:"message,omitempty"`
-	// Warning reports that init or join had to choose among several addresses. clusteradm also fills it in with
-	// the risks of a forced quorum or a restore.
+	// Warning reports a side effect of the change, for example that init had to choose among several addresses.
+	// clusteradm also fills it in with the risks of a forced quorum or a restore.
 	Warning string `json:"warning,omitempty" yaml:"warning,omitempty"`
 }
 

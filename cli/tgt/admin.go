@@ -651,8 +651,9 @@ func (a *admin) dump() error {
 			a.printf("\tstate offline\n")
 		}
 		addrs, names := split(&t.ACL)
-		if len(addrs)+len(names) == 0 && !t.Offline {
-			// Like the original tool, --execute allows all initiators if a target has no rule.
+		if (len(addrs)+len(names) == 0 || t.ACL.Closed && !t.ACL.Open) && !t.Offline {
+			// Like the original tool, --execute allows all initiators if a target has no rule. The file
+			// cannot express a closed ACL either.
 			a.printf("\t# no initiator may log in; add an access rule and remove the next line\n\tstate offline\n")
 		}
 		for _, x := range addrs {

@@ -31,6 +31,7 @@ type IO struct {
 	keep     bool   // keep the volumes of a deleted target
 	reset    bool   // unset the parameter, so that it follows its default
 	alias    string // alias of the target being created
+	creating bool   // the command is one of several that create a target, so the ACL is still incomplete
 }
 
 // Exit codes of tgtadm.

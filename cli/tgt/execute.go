@@ -33,7 +33,7 @@ func (a *admin) execute(p *plan, c *conf) error {
 			continue
 		}
 		code := Tgtadm(a.ctx, s.args, IO{Out: io.Discard, Err: a.Err, Socket: a.Socket, zero: a.zero, share: s.share,
-			keep: s.keep, reset: s.reset, alias: s.alias})
+			keep: s.keep, reset: s.reset, alias: s.alias, creating: s.made != ""})
 		if code != 0 && !a.ignore {
 			a.printf("Command:\n\t%s\nexited with code: %d.\n", s.show, code)
 			if made[s.made] {

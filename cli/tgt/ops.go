@@ -145,7 +145,7 @@ func (s *session) targetBind(r *request) error {
 		return !slices.ContainsFunc(want, func(w string) bool { return !slices.Contains(have, w) })
 	}
 	there := contains(t.ACL.Initiators, l.Initiators) && contains(t.ACL.Addresses, l.Addresses) || open
-	q := api.ACLChange{Target: t.IQN, Add: l}
+	q := api.ACLChange{Target: t.IQN, Add: l, Force: true}
 	switch {
 	case r.op == "bind" && there:
 		return fail("this access control rule already exists")
@@ -155,10 +155,32 @@ func (s *session) targetBind(r *request) error {
 		no := false
 		q = api.ACLChange{Target: t.IQN, Open: &no}
 	case r.op == "unbind":
-		q = api.ACLChange{Target: t.IQN, Remove: l}
+		q = api.ACLChange{Target: t.IQN, Remove: l, Widen: true}
 	}
-	_, err = api.Post[api.Target](s.ctx, s.cl, api.PathACLs, q)
+	plain := q
+	plain.Force, plain.Widen = false, false
+	changed, err := postOverriding[api.Target](s, api.PathACLs, q, plain)
+	if !s.creating {
+		s.warnAbout(changed.Warning)
+	}
 	return refusal(err, texts{api.CodeNotFound: "this access control rule does not exist"})
+}
+
+// postOverriding sends a request that overrides the checks of who may log in, because tgtd has none of
+// them. A leader of release 0.4.0 has none either and rejects their fields, so it gets the request plain.
+func postOverriding[R any](s *session, route string, overriding, plain any) (R, error) {
+	r, err := api.Post[R](s.ctx, s.cl, route, overriding)
+	if err != nil && api.AsError(err).Code == api.CodeUsage {
+		return api.Post[R](s.ctx, s.cl, route, plain)
+	}
+	return r, err
+}
+
+// warnAbout prints the warning of a response, if it has one.
+func (s *session) warnAbout(warning string) {
+	if warning != "" {
+		s.warn("%s", warning)
+	}
 }
 
 func (s *session) targetUpdate(r *request) error {
@@ -527,14 +549,13 @@ func (s *session) lunUpdate(r *request) error {
 func (s *session) accountNew(r *request) error {
 	a, err := api.Post[api.Account](s.ctx, s.cl, api.PathAccounts,
 		api.AccountCreate{Name: r.s('u'), Secret: r.s('p'), RequestID: uuid.NewString()})
-	if a.Warning != "" {
-		s.warn("%s", a.Warning)
-	}
+	s.warnAbout(a.Warning)
 	return refusal(err, texts{api.CodeExists: "this account already exists"})
 }
 
 func (s *session) accountDelete(r *request) error {
-	_, err := api.Delete(s.ctx, s.cl, path(api.PathAccounts, r.s('u'))+"?force=1")
+	done, err := api.Delete(s.ctx, s.cl, path(api.PathAccounts, r.s('u'))+"?force=1")
+	s.warnAbout(done.Warning)
 	return refusal(err, texts{api.CodeNotFound: "can't find the account"})
 }
 
@@ -550,11 +571,11 @@ func (s *session) accountBind(r *request) error {
 			return fail("this target already has an outgoing account")
 		}
 	}
-	a, err := api.Post[api.Account](s.ctx, s.cl, api.PathBindings,
-		api.AccountBind{Account: r.s('u'), Target: where, Outgoing: r.has('O'), Remove: r.op == "unbind"})
-	if a.Warning != "" {
-		s.warn("%s", a.Warning)
-	}
+	plain := api.AccountBind{Account: r.s('u'), Target: where, Outgoing: r.has('O'), Remove: r.op == "unbind"}
+	forced := plain
+	forced.Force = !plain.Remove
+	a, err := postOverriding[api.Account](s, api.PathBindings, forced, plain)
+	s.warnAbout(a.Warning)
 	return refusal(err, texts{api.CodeExists: "this account already exists",
 		api.CodeConflict: "this target already has an outgoing account", api.CodeNotFound: "can't find the account"})
 }

@@ -133,7 +133,7 @@ again. A length of 12 to 16 bytes is recommended.`
 	change := func(use, short string, remove bool) *cobra.Command {
 		c := a.verb(use, short, func(ctx context.Context, args []string) error {
 			c, err := post[api.Account](ctx, a, api.PathBindings,
-				api.AccountBind{Account: args[0], Target: args[1], Outgoing: outgoing, Remove: remove})
+				api.AccountBind{Account: args[0], Target: args[1], Outgoing: outgoing, Remove: remove, Force: force})
 			if err != nil {
 				return err
 			}
@@ -152,12 +152,17 @@ again. A length of 12 to 16 bytes is recommended.`
 	}
 	bind := change("bind NAME TARGET", "Allow a CHAP account to log in to a target", false)
 	bind.Long = `Allow a CHAP account to log in to TARGET. Once an incoming account is bound to a
-target, the target requires CHAP.
+target, the target requires CHAP. Binding the first account is therefore refused
+while a host is logged in without CHAP.
 
 With --outgoing, the target uses the account to authenticate itself to
 initiators (mutual CHAP). Use "discovery" as TARGET to bind the account to
 discovery sessions.`
+	bind.Flags().BoolVar(&force, "force", false, "bind the account even if that closes the sessions of hosts")
 	unbind := change("unbind NAME TARGET", "Remove a CHAP account from a target", true)
+	unbind.Long = `Remove a CHAP account from TARGET, and close the sessions that use it. Without
+its last incoming account, the target no longer requires CHAP, and the command
+warns who can log in now.`
 
 	del := a.verb("delete NAME", "Delete a CHAP account and its bindings", func(ctx context.Context, args []string) error {
 		if err := a.confirm(ctx, "delete account "+args[0]); err != nil {
@@ -171,6 +176,7 @@ discovery sessions.`
 		if err != nil {
 			return err
 		}
+		a.warn(d.Warning)
 		return a.printDone(d, "account "+args[0]+" is deleted")
 	})
 	del.Flags().BoolVar(&force, "force", false, "delete the account even if this leaves a target without CHAP authentication")

@@ -18,6 +18,8 @@ func aclText(l api.ACL) string {
 	var s []string
 	if l.Open {
 		s = append(s, "open")
+	} else if l.Closed {
+		s = append(s, "closed")
 	}
 	for _, n := range l.Initiators {
 		if account := l.Accounts[n]; account != "" {
@@ -32,10 +34,15 @@ func aclText(l api.ACL) string {
 	return strings.Join(s, ",")
 }
 
+// admitsNone reports whether an ACL refuses every login.
+func admitsNone(l api.ACL) bool {
+	return !l.Open && (l.Closed || len(l.Initiators)+len(l.Addresses) == 0)
+}
+
 // aclRow is one line of acl list.
 type aclRow struct {
 	Target string `json:"target"`
-	Kind   string `json:"kind"` // open, initiator, address
+	Kind   string `json:"kind"` // open, closed, initiator, address
 	Value  string `json:"value"`
 	// Account is the only account with which this initiator may log in.
 	Account string `json:"account,omitempty"`
@@ -46,6 +53,8 @@ func aclRows(ts []api.Target) []aclRow {
 	for _, t := range ts {
 		if t.ACL.Open {
 			rows = append(rows, aclRow{Target: t.IQN, Kind: "open", Value: "everybody"})
+		} else if t.ACL.Closed {
+			rows = append(rows, aclRow{Target: t.IQN, Kind: "closed", Value: "nobody"})
 		}
 		for _, n := range t.ACL.Initiators {
 			rows = append(rows, aclRow{Target: t.IQN, Kind: "initiator", Value: n, Account: t.ACL.Accounts[n]})
@@ -113,18 +122,23 @@ func (a *app) aclCmd() *cobra.Command {
 		if err != nil {
 			return err
 		}
+		a.warn(t.Warning)
 		if a.format != "table" && a.format != "wide" {
 			return printOne(a, t, targetView())
 		}
 		fmt.Fprintf(a.Err, "the ACL of target %s is now: %s\n", t.IQN, clean(aclText(t.ACL)))
+		if t.Access != "" && t.Warning == "" { // a warning has the same information
+			writeLines(a.Err, t.Access)
+		}
 		if len(c.Add.Initiators)+len(c.Add.Addresses) > 0 {
 			writeLines(a.Err, "next: "+nextForTarget(t))
 		}
 		return nil
 	}
+	var force, widen bool
 	several := func(c *cobra.Command, run func(ctx context.Context, args []string) error) *cobra.Command {
 		c.Args = func(c *cobra.Command, args []string) error {
-			if len(args) < 2 {
+			if len(args) == 0 || len(args) == 1 && !widen {
 				return usagef(c.CommandPath()+" --help",
 					"%s: specify the target and at least one initiator name, IP address or CIDR network", commandName(c))
 			}
@@ -163,7 +177,9 @@ func (a *app) aclCmd() *cobra.Command {
 		Use: "add IQN INITIATOR...", Short: "Allow initiators to log in to a target",
 		Long: `Allow initiators to log in to a target. INITIATOR is an initiator name (iqn.,
 eui. or naa.), an IP address or a CIDR network. If the ACL contains both names
-and addresses, an initiator must match a name and an address.
+and addresses, an initiator must match a name and an address. The first name or
+the first address therefore locks out the hosts that it does not match, and the
+command is refused if one of them is logged in.
 
 Initiator names are not authenticated, so any host can claim any name. With
 --account, the given names can log in only with that CHAP account. The account
@@ -187,17 +203,29 @@ must be bound to the target.`,
 			}
 			l.Accounts[n] = account
 		}
-		return change(ctx, api.ACLChange{Target: args[0], Add: l})
+		return change(ctx, api.ACLChange{Target: args[0], Add: l, Force: force})
 	})
 	add.Flags().StringVar(&account, "account", "", "require this CHAP account for the given initiator names")
-	remove := several(&cobra.Command{Use: "remove IQN INITIATOR...",
-		Short: "Remove initiators from the ACL of a target"}, func(ctx context.Context, args []string) error {
+	add.Flags().BoolVar(&force, "force", false, "add the entries even if that closes the sessions of other hosts")
+	remove := several(&cobra.Command{
+		Use: "remove IQN INITIATOR...", Short: "Remove initiators from the ACL of a target",
+		Long: `Remove names or addresses from the ACL of a target, and close the sessions that
+depend on them. A removal never admits an initiator.
+
+If the ACL has both names and addresses, removing the last entry of one kind
+closes the target until you add another entry of that kind. With --widen, the
+remaining entries alone decide instead. To widen an ACL that is closed already,
+give --widen without an INITIATOR.`,
+		Example: `  clusteradm acl remove iqn.2026-11.example:disks iqn.1993-08.org.debian:01:abc
+  clusteradm acl remove iqn.2026-11.example:disks 192.0.2.0/24 --widen`,
+	}, func(ctx context.Context, args []string) error {
 		l, err := parseACL(aclRemove, args[1:])
 		if err != nil {
 			return err
 		}
-		return change(ctx, api.ACLChange{Target: args[0], Remove: l})
+		return change(ctx, api.ACLChange{Target: args[0], Remove: l, Widen: widen})
 	})
+	remove.Flags().BoolVar(&widen, "widen", false, "stop checking names or addresses when the last one is removed")
 	var off bool
 	open := a.verb("open IQN", "Allow any initiator to log in to a target", func(ctx context.Context, args []string) error {
 		v := !off

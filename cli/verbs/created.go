@@ -56,7 +56,9 @@ func briefTarget(t api.Target) []string {
 // nextForTarget returns the first step that a target still needs before a host has a disk.
 func nextForTarget(t api.Target) string {
 	switch {
-	case !t.ACL.Open && len(t.ACL.Initiators)+len(t.ACL.Addresses) == 0:
+	case !t.ACL.Open && t.ACL.Closed && len(t.ACL.Initiators) > 0:
+		return advice.Run("acl add %s ADDRESS", t.IQN) + ", with the address or the network of a host"
+	case admitsNone(t.ACL):
 		return advice.Run("acl add %s INITIATOR", t.IQN) + ", with the initiator name of a host"
 	case len(t.LUNs) == 0:
 		return advice.Run("lun create NAME --target %s --size SIZE", t.IQN)

@@ -169,6 +169,9 @@ func findAddedACL(q query) (found, error) {
 }
 
 func findRemovedACL(q query) (found, error) {
+	if len(q.args) == 1 { // --widen without an entry can be repeated
+		return found{exists: true}, nil
+	}
 	present, err := entriesInACL(q)
 	if err != nil {
 		return found{}, err

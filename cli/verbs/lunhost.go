@@ -37,7 +37,9 @@ func printHostSteps(w io.Writer, l api.LUN, t *api.Target) {
 		line("next: %s", advice.Run("lun show %s", lunName(l)))
 		return
 	}
-	if !t.ACL.Open && len(t.ACL.Initiators)+len(t.ACL.Addresses) == 0 {
+	if admitsNone(t.ACL) && t.ACL.Closed {
+		line("the ACL of the target is closed; run %s", nextForTarget(*t))
+	} else if admitsNone(t.ACL) {
 		line("the target admits no host yet; run %s", advice.Run("acl add %s INITIATOR", l.Target))
 	}
 	if len(t.Incoming) > 0 {

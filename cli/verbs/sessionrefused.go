@@ -110,12 +110,12 @@ func admissionCommands(refused []api.RefusedLogin, targets []api.Target) (comman
 }
 
 // missingEntries returns the entries that an ACL needs to allow an initiator. An ACL with only addresses
-// gets no name, because its first name would lock out every other host.
+// gets no name, because its first name would lock out every other host. A closed ACL needs both kinds.
 func missingEntries(l api.ACL, r api.RefusedLogin) (missing []string) {
 	if l.Open {
 		return nil
 	}
-	if (len(l.Initiators) > 0 || len(l.Addresses) == 0) && !slices.Contains(l.Initiators, r.Initiator) {
+	if (l.Closed || len(l.Initiators) > 0 || len(l.Addresses) == 0) && !slices.Contains(l.Initiators, r.Initiator) {
 		missing = append(missing, r.Initiator)
 	}
 	from, err := netip.ParseAddr(r.Address)
@@ -123,7 +123,7 @@ func missingEntries(l api.ACL, r api.RefusedLogin) (missing []string) {
 		p, err := netip.ParsePrefix(network)
 		return err == nil && p.Contains(from)
 	}
-	if err == nil && len(l.Addresses) > 0 && !slices.ContainsFunc(l.Addresses, contains) {
+	if err == nil && (l.Closed || len(l.Addresses) > 0) && !slices.ContainsFunc(l.Addresses, contains) {
 		missing = append(missing, r.Address)
 	}
 	return missing

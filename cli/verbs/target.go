@@ -37,6 +37,9 @@ func targetView() view[api.Target] {
 			}},
 		},
 		more: func(w io.Writer, a *app, t api.Target) {
+			if t.Access != "" {
+				writeLines(w, "", t.Access)
+			}
 			if len(t.LUNs) > 0 {
 				fmt.Fprintln(w)
 				tableOf(a, t.LUNs, lunView()).write(w, "")

@@ -40,6 +40,8 @@ const (
 	StandbyComparison = 5
 	// RotatedLogs makes the error log of a database a link, which the previous release does not follow.
 	RotatedLogs = 5
+	// ClosedACLs lets an ACL stay closed after the removal of its last name or its last address.
+	ClosedACLs = 5
 	// RemovedRoles keeps the roles of a removed node, which limit those of its replacement.
 	RemovedRoles = 5
 	// BusyLinks lets a node say in the probes of its two networks that it moves bulk data.

@@ -104,9 +104,11 @@ func (m *member) makeFeatures() {
 	gfs2, managed := filesystems.New(deps, m.admin)
 	deps.Filesystems = managed
 	m.admin.Deps = deps
-	accounts := &targets.Accounts{Base: m.base, ID: m.id, Keys: m.keys, Admin: m.admin, View: m.view, BootID: m.d.bootID}
-	m.users = users.New(deps, m.access, m.admin, m.apiHosts, func() http.Handler { return m.handler })
 	m.sessions = &targets.Sessions{Base: m.base, Workers: m.workers, Table: m.table, View: m.view}
+	logins := &targets.Logins{Deps: deps, Sessions: m.sessions}
+	accounts := &targets.Accounts{Base: m.base, ID: m.id, Keys: m.keys, Admin: m.admin, Logins: logins, View: m.view,
+		BootID: m.d.bootID}
+	m.users = users.New(deps, m.access, m.admin, m.apiHosts, func() http.Handler { return m.handler })
 	m.refusals = &targets.RefusedLogins{Deps: deps}
 	fences := fencing.New(deps, m.fencer)
 	m.joins = join.New(deps, self, accounts, fences, m.admin)
@@ -146,7 +148,7 @@ func (m *member) makeFeatures() {
 		erasures.New(deps, func() []feature.Feature { return m.features.all }),
 		watch.New(deps, m.mayCall),
 	}, m.admin.Features(), []feature.Feature{
-		targets.New(deps, m.admin),
+		targets.New(deps, m.admin, logins),
 		upgrade.New(deps),
 		migration.New(deps, m.d.start, m.admin.VerifyAll),
 		{Problems: m.oldPeers.Problems},

@@ -53,6 +53,10 @@ func TestAuditRecordsTheRightRequests(t *testing.T) {
 	if has("first", func(e api.AuditEntry) bool { return e.Name == "vera" && e.Result != string(api.CodeDenied) }) {
 		t.Error("a viewer's read displaces the changes of users in the audit log")
 	}
+	if _, err := api.Post[api.Volume](ctx, viewer, api.PathVolumes, api.VolumeCreate{Name: "payroll"}); err == nil ||
+		!has("denied", func(e api.AuditEntry) bool { return e.Name == "vera" && strings.Contains(e.Request, "payroll") }) {
+		t.Errorf("the entry of a denied request does not name its object: %v", err)
+	}
 
 	operator := user("otto", "operator")
 	admOn(t, n, "volume", "create", "www", "--size", "4M")

@@ -212,7 +212,7 @@ func TestStatisticsAndEvents(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, err := api.Post[api.Account](ctx, n1.API(), api.PathBindings,
-		api.AccountBind{Account: "christina", Target: l.Target}); err != nil {
+		api.AccountBind{Account: "christina", Target: l.Target, Force: true}); err != nil { // a session may still be closing
 		t.Fatal(err)
 	}
 	for range 6 { // each response is delayed longer

@@ -28,14 +28,29 @@ export interface ACL {
   addresses: string[] | null;
   /** Accounts maps a name in Initiators to the only CHAP account that may log in under that name. */
   accounts?: Record<string, string>;
+  /**
+   * Closed reports that the ACL had both names and addresses, and that the last entry of one kind was
+   * removed. All initiators are then denied unless Open is set. A request cannot set it.
+   */
+  closed?: boolean;
 }
 
-/** ACLChange adds and removes entries of a target's ACL. */
+/**
+ * ACLChange adds and removes entries of a target's ACL. A removal admits no further initiator, and an
+ * addition closes no session.
+ */
 export interface ACLChange {
   target?: string;
   open?: boolean;
   add?: ACLInput;
   remove?: ACLInput;
+  /**
+   * Widen stops checking names or addresses when the last one is removed, instead of closing the ACL.
+   * Without a removal, it does that for an ACL that is closed already.
+   */
+  widen?: boolean;
+  /** Force makes an addition even if it closes sessions, as the first name or the first address can. */
+  force?: boolean;
 }
 
 /**
@@ -50,6 +65,11 @@ export interface ACLInput {
   addresses?: string[] | null;
   /** Accounts maps a name in Initiators to the only CHAP account that may log in under that name. */
   accounts?: Record<string, string>;
+  /**
+   * Closed reports that the ACL had both names and addresses, and that the last entry of one kind was
+   * removed. All initiators are then denied unless Open is set. A request cannot set it.
+   */
+  closed?: boolean;
 }
 
 /** Account is a CHAP account. Its secret is never returned. */
@@ -71,6 +91,8 @@ export interface AccountBind {
   target?: string;
   outgoing?: boolean;
   remove?: boolean;
+  /** Force binds the first incoming account even if that closes the sessions of hosts without CHAP. */
+  force?: boolean;
 }
 
 /**
@@ -910,8 +932,8 @@ export interface Done {
   index: number;
   message?: string;
   /**
-   * Warning reports that init or join had to choose among several addresses. clusteradm also fills it in with
-   * the risks of a forced quorum or a restore.
+   * Warning reports a side effect of the change, for example that init had to choose among several addresses.
+   * clusteradm also fills it in with the risks of a forced quorum or a restore.
    */
   warning?: string;
 }
@@ -4357,6 +4379,8 @@ export interface Target {
   addresses?: string[];
   /** about the change that was just requested */
   warning?: string;
+  /** Access says in one sentence who may log in. Release 0.4.0 and older omit it. */
+  access?: string;
 }
 
 /**

@@ -409,6 +409,9 @@ func commandOf(t interface{ Fatal(...any) }, draw uint64, i int, c *machines.Clu
 		case 1:
 			return storage.ACLRemove{Target: iqn, ACL: acl}
 		case 2:
+			if inc == 1 {
+				return storage.ACLSet{Target: iqn, ACL: storage.ACL{CIDRs: []string{"10.0.0.0/8"}, Closed: true}}
+			}
 			return storage.ACLSet{Target: iqn, ACL: storage.ACL{Open: true}}
 		}
 		return storage.ACLAdd{Target: iqn, ACL: acl}

@@ -15,6 +15,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/block/replica/core"
 	"github.com/blockhouse-san/blockhouse/block/storeurl"
 	"github.com/blockhouse-san/blockhouse/internal/advice"
+	"github.com/blockhouse-san/blockhouse/internal/clusterformat"
 	"github.com/blockhouse-san/blockhouse/iscsi"
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 	"github.com/blockhouse-san/blockhouse/scsi"
@@ -241,14 +242,15 @@ type ACLSet struct {
 }
 
 // ACLAdd adds entries to an access list. If ACL.Open is set, it opens the target to all initiators.
-// Value: Target.
+// Only releases up to 0.4.0 propose it. Value: Target.
 type ACLAdd struct {
 	Target string `json:"target"`
 	ACL    ACL    `json:"acl"`
 }
 
 // ACLRemove removes entries from an access list. If ACL.Open is set, it clears the target's Open
-// flag. Removing an entry that does not exist returns fsm.ErrNotFound. Value: Target.
+// flag. Removing an entry that does not exist returns fsm.ErrNotFound. Only releases up to 0.4.0
+// propose it, because it admits further initiators if it empties one of the two lists. Value: Target.
 type ACLRemove struct {
 	Target string `json:"target"`
 	ACL    ACL    `json:"acl"`
@@ -320,6 +322,9 @@ func (v *NewVolume) version() uint32 {
 
 // version returns the payload version of a command that contains the access list.
 func (a ACL) version() uint32 {
+	if a.Closed {
+		return 3
+	}
 	odd := func(name string) bool { _, err := CanonicalName(name); return err != nil }
 	if len(a.Accounts) > 0 || slices.ContainsFunc(a.Initiators, odd) {
 		return 2
@@ -332,8 +337,8 @@ func (*Machine) Kinds() []fsm.Kind {
 	row := func(n uint16, name string, mk func() any) fsm.Kind {
 		return fsm.Kind{Number: n, Name: name, Since: 1, MaxVersion: 1, New: mk}
 	}
-	later := func(n uint16, name string, mk func() any) fsm.Kind { // for kinds that gained fields in cluster format 2
-		return fsm.Kind{Number: n, Name: name, Since: 1, MaxVersion: 2, Later: []uint32{2}, New: mk}
+	withACL := func(n uint16, name string, mk func() any) fsm.Kind { // see ACL.version
+		return fsm.Kind{Number: n, Name: name, Since: 1, MaxVersion: 3, Later: []uint32{2, clusterformat.ClosedACLs}, New: mk}
 	}
 	creating := func(n uint16, name string, mk func() any) fsm.Kind { // see NewVolume.version
 		return fsm.Kind{Number: n, Name: name, Since: 1, MaxVersion: 4,
@@ -349,14 +354,14 @@ func (*Machine) Kinds() []fsm.Kind {
 			Later: []uint32{FormatWithDeleted, FormatWithHidden}, New: func() any { return new(VolumeRemove) }},
 		{Number: kindVolumeRemoved, Name: "volume-removed",
 			Since: 1, MaxVersion: 1, New: func() any { return new(VolumeRemoved) }, Touches: []fsm.ID{fsm.PR}},
-		later(kindTargetCreate, "target-create", func() any { return new(TargetCreate) }),
+		withACL(kindTargetCreate, "target-create", func() any { return new(TargetCreate) }),
 		row(kindTargetDelete, "target-delete", func() any { return new(TargetDelete) }),
 		row(kindLunCreate, "lun-create", func() any { return new(LunCreate) }),
 		row(kindLunDelete, "lun-delete", func() any { return new(LunDelete) }),
 		creating(kindLunCreateVolume, "lun-create-volume", func() any { return new(LunCreateVolume) }),
-		later(kindACLSet, "acl-set", func() any { return new(ACLSet) }),
-		later(kindACLAdd, "acl-add", func() any { return new(ACLAdd) }),
-		later(kindACLRemove, "acl-remove", func() any { return new(ACLRemove) }),
+		withACL(kindACLSet, "acl-set", func() any { return new(ACLSet) }),
+		withACL(kindACLAdd, "acl-add", func() any { return new(ACLAdd) }),
+		withACL(kindACLRemove, "acl-remove", func() any { return new(ACLRemove) }),
 		{Number: kindAccountCreate, Name: "account-create",
 			Since: 1, MaxVersion: 2, Later: []uint32{2}, New: func() any { return new(AccountCreate) }},
 		row(kindAccountDelete, "account-delete", func() any { return new(AccountDelete) }),
@@ -470,7 +475,7 @@ func CanonicalInitiator(s string) (string, error) {
 // prefixes, sorted and without duplicates. An address without a prefix length matches only that
 // address.
 func CanonicalACL(a ACL) (ACL, error) {
-	out := ACL{Open: a.Open}
+	out := ACL{Open: a.Open, Closed: a.Closed}
 	for _, n := range a.Initiators {
 		c, err := CanonicalInitiator(n)
 		if err != nil {
@@ -520,6 +525,9 @@ func (a ACL) Validate() error {
 	}
 	if !slices.Equal(c.Initiators, a.Initiators) || !slices.Equal(c.CIDRs, a.CIDRs) || !maps.Equal(c.Accounts, a.Accounts) {
 		return fmt.Errorf("the access list is not in canonical form")
+	}
+	if a.Closed && (len(a.Initiators) == 0) == (len(a.CIDRs) == 0) {
+		return fmt.Errorf("a closed access list must have either names or addresses")
 	}
 	return nil
 }

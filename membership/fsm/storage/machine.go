@@ -128,8 +128,9 @@ func (*Machine) ID() fsm.ID { return fsm.Storage }
 
 // Version implements fsm.Machine. Version 2 added accounts, target parameters and backing stores.
 // Version 3 added replicas on several nodes, and workers. Version 4 added the state that the
-// commands of cluster format 2 store. Version 5 added the state of cluster format 4.
-func (*Machine) Version() uint32 { return 5 }
+// commands of cluster format 2 store. Version 5 added the state of cluster format 4, and version 6 that
+// of cluster format 5.
+func (*Machine) Version() uint32 { return 6 }
 
 // SectionVersion implements fsm.Sectioned.
 func (*Machine) SectionVersion(format uint32) uint32 {
@@ -139,7 +140,10 @@ func (*Machine) SectionVersion(format uint32) uint32 {
 	if format < 4 {
 		return 4
 	}
-	return 5
+	if format < 5 {
+		return 5
+	}
+	return 6
 }
 
 // Snapshot implements fsm.Machine.
@@ -206,6 +210,7 @@ func (m *Machine) Apply(index uint64, cmd any) (any, error) {
 			maps.Copy(accounts, c.ACL.Accounts)
 			return CanonicalACL(ACL{
 				Open:       a.Open || c.ACL.Open,
+				Closed:     a.Closed,
 				Initiators: slices.Concat(a.Initiators, c.ACL.Initiators),
 				CIDRs:      slices.Concat(a.CIDRs, c.ACL.CIDRs),
 				Accounts:   accounts,
@@ -697,6 +702,7 @@ func (m *Machine) acl(iqn string, fn func(*ACL) (ACL, error)) (any, error) {
 	if err := boundTo(iqn, &t.Auth, a.Accounts); err != nil {
 		return nil, err
 	}
+	a.Closed = a.Closed && (len(a.Initiators) == 0) != (len(a.CIDRs) == 0) // ACLAdd and ACLRemove can end that state
 	t.ACL, t.Generation = a.Clone(), m.next()
 	return t.Clone(), nil
 }

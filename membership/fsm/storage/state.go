@@ -251,6 +251,10 @@ type ACL struct {
 	// Accounts maps a name in Initiators to the only account with which that initiator may log in.
 	// Since section version 4.
 	Accounts map[string]string `json:"accounts,omitempty"`
+
+	// Closed is set if the list had both names and addresses, and the last entry of one kind was removed.
+	// The remaining entries then admit no initiator. Since clusterformat.ClosedACLs.
+	Closed bool `json:"closed,omitempty"`
 }
 
 // Clone returns a deep copy.
@@ -260,12 +264,13 @@ func (a ACL) Clone() ACL {
 }
 
 // Allows reports whether an initiator may log in from an address. An open ACL allows all logins.
-// Otherwise at least one list must be non-empty, and the initiator must match every non-empty list.
+// Otherwise the ACL must not be closed, at least one list must be non-empty, and the initiator must
+// match every non-empty list.
 func (a ACL) Allows(initiator string, addr netip.Addr) bool {
 	if a.Open {
 		return true
 	}
-	if len(a.Initiators) == 0 && len(a.CIDRs) == 0 {
+	if a.Closed || len(a.Initiators) == 0 && len(a.CIDRs) == 0 {
 		return false
 	}
 	if len(a.Initiators) > 0 {

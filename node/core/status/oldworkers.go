@@ -1,9 +1,13 @@
 package status
 
 import (
+	"maps"
+	"slices"
+
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/internal/clusterformat"
 	"github.com/blockhouse-san/blockhouse/node/core/lease"
+	"github.com/blockhouse-san/blockhouse/node/ipc"
 )
 
 // OldWorkersFeature is the name under which nodes send an OldWorkersReport.
@@ -21,6 +25,16 @@ type OldWorkersReport struct {
 func oldWorkersOf(l lease.Seen) OldWorkersReport {
 	said, _ := lease.FeatureReport[OldWorkersReport](l, OldWorkersFeature)
 	return said
+}
+
+// OldStorageWorkers returns the sorted names of the nodes whose storage worker last ran an earlier version.
+func OldStorageWorkers(p *View) (nodes []string) {
+	for _, node := range slices.Sorted(maps.Keys(p.Leases)) {
+		if slices.Contains(oldWorkersOf(p.Leases[node]).OldWorkers, string(ipc.Storage)) {
+			nodes = append(nodes, node)
+		}
+	}
+	return nodes
 }
 
 // oldWorkerProblems reports a storage worker that is older than this leader supports. The package refuses to

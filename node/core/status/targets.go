@@ -8,6 +8,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/internal/targetname"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
+	"github.com/blockhouse-san/blockhouse/node/core/admission"
 )
 
 // Targets returns the cluster's targets with their LUNs, sorted by TID.
@@ -128,8 +129,12 @@ func (x *targets) target(t *storage.Target, volume func(uuid string) api.Volume)
 		Portals: append(floatingPortalsOf(&x.p, t.IQN), x.portals...), Addresses: addressesOf(&x.p, t.IQN),
 		Sessions: x.sessions[t.IQN],
 		ACL: api.ACL{Open: t.ACL.Open, Initiators: append([]string{}, t.ACL.Initiators...),
-			Addresses: append([]string{}, t.ACL.CIDRs...), Accounts: maps.Clone(t.ACL.Accounts)},
+			Addresses: append([]string{}, t.ACL.CIDRs...), Accounts: maps.Clone(t.ACL.Accounts), Closed: t.ACL.Closed},
+		Access:   admission.Of(t).String(),
 		Incoming: t.Auth.Incoming, Outgoing: t.Auth.Outgoing, Params: t.Params, Offline: t.Offline}
+	if t.Offline {
+		a.Access = "no initiator may log in, because the target is offline"
+	}
 	for _, n := range t.Numbers() {
 		a.LUNs = append(a.LUNs, lunOf(x.p, t.LUNs[n], volume(t.LUNs[n].Volume)))
 	}

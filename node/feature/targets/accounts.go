@@ -5,6 +5,7 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 
@@ -14,6 +15,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
+	"github.com/blockhouse-san/blockhouse/node/core/admission"
 	"github.com/blockhouse-san/blockhouse/node/core/existing"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
 	"github.com/blockhouse-san/blockhouse/node/core/identity"
@@ -29,6 +31,7 @@ type Accounts struct {
 	ID     *identity.Keeper
 	Keys   *keyring.Ring
 	Admin  *volumes.Admin
+	Logins *Logins
 	View   func(ctx context.Context) status.View
 	BootID string // of the running kernel
 }
@@ -187,13 +190,35 @@ func (ac *Accounts) toReplace(q *api.AccountCreate) (old api.Account, same bool,
 }
 
 func (ac *Accounts) accountDelete(ctx context.Context, _ api.Principal, req api.AccountDelete) (api.Done, error) {
-	name := req.Name
-	res, err := ac.Apply(ctx, storage.AccountDelete{Name: name, Force: req.Force})
-	if err != nil {
-		return api.Done{}, err
+	var discovery string
+	res, warning, err := ac.Logins.commit(ctx, func(s *storage.State) (_ fsm.Command, changes []loginChange, _ error) {
+		for _, iqn := range slices.Sorted(maps.Keys(s.Targets)) {
+			if t := s.Targets[iqn]; slices.Contains(t.Auth.Incoming, req.Name) {
+				changes = append(changes, unbinding(t, req.Name))
+			}
+		}
+		discovery = discoveryWarning(s, req.Name)
+		return storage.AccountDelete{Name: req.Name, Force: req.Force}, changes, nil
+	})
+	done, err := httpapi.Done(res, err, "account "+req.Name+" was deleted")
+	done.Warning = joinWarnings(warning, discovery)
+	return done, err
+}
+
+// unbinding returns the effect of taking an incoming account from a target. Taking the last one is the
+// way to turn CHAP off, so it may admit further initiators.
+func unbinding(t *storage.Target, account string) loginChange {
+	before := admission.Of(t)
+	after := before.WithoutAccount(account)
+	return loginChange{iqn: t.IQN, before: before, reduced: after, after: after, widen: true}
+}
+
+// discoveryWarning returns a warning if account is the last incoming account of discovery.
+func discoveryWarning(s *storage.State, account string) string {
+	if !slices.Equal(s.Discovery.Incoming, []string{account}) {
+		return ""
 	}
-	ac.Admin.Settle(ctx, res.Index)
-	return httpapi.Done(res, err, "account "+name+" was deleted")
+	return "discovery no longer requires CHAP, so any initiator can list the targets whose ACL allows it"
 }
 
 func (ac *Accounts) accountBind(ctx context.Context, _ api.Principal, q api.AccountBind) (api.Account, error) {
@@ -211,12 +236,26 @@ func (ac *Accounts) accountBind(ctx context.Context, _ api.Principal, q api.Acco
 	if q.Remove {
 		c = storage.AccountUnbind{Target: iqn, Name: q.Account, Outgoing: q.Outgoing}
 	}
-	res, err := ac.Apply(ctx, c)
+	var discovery string
+	_, warning, err := ac.Logins.commit(ctx, func(s *storage.State) (fsm.Command, []loginChange, error) {
+		if iqn == "" && q.Remove && !q.Outgoing {
+			discovery = discoveryWarning(s, q.Account)
+		}
+		t := s.Targets[iqn]
+		switch {
+		case t == nil || q.Outgoing || isDisk(t) || s.Accounts[q.Account] == nil:
+			return c, nil, nil
+		case q.Remove:
+			return c, []loginChange{unbinding(t, q.Account)}, nil
+		}
+		before := admission.Of(t)
+		return c, []loginChange{{iqn: iqn, before: before, reduced: before, after: before.WithAccount(q.Account), force: q.Force,
+			instead: "log those hosts out, and give them the account's secret"}}, nil
+	})
 	if err != nil {
 		return api.Account{}, err
 	}
-	ac.Admin.Settle(ctx, res.Index)
-	return ac.findAccount(q.Account, ac.authWarning(iqn))
+	return ac.findAccount(q.Account, joinWarnings(warning, discovery, ac.authWarning(iqn)))
 }
 
 // authWarning returns a warning about a problem with a target's accounts that no single command

@@ -18,13 +18,14 @@ import (
 // exports serves the API for targets, LUNs, access lists, portals and reservations.
 type exports struct {
 	feature.Deps
-	admin *volumes.Admin
+	admin  *volumes.Admin
+	logins *Logins
 }
 
 // New returns the feature that manages targets, LUNs, access lists, portals and reservations.
 // Changes to targets and LUNs share the request queue of admin.
-func New(deps feature.Deps, admin *volumes.Admin) feature.Feature {
-	ex := &exports{Deps: deps, admin: admin}
+func New(deps feature.Deps, admin *volumes.Admin, logins *Logins) feature.Feature {
+	ex := &exports{Deps: deps, admin: admin, logins: logins}
 	return feature.Feature{
 		Routes:         ex.routes,
 		LeaderTasks:    []leader.Task{deps.InfrequentTask("record floating portals", ex.recordPortals)},

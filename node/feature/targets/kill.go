@@ -3,11 +3,14 @@ package targets
 import (
 	"context"
 	"fmt"
+	"slices"
 	"strconv"
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/internal/advice"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
+	"github.com/blockhouse-san/blockhouse/node/core/admission"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
 	"github.com/blockhouse-san/blockhouse/node/core/localnode"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
@@ -65,8 +68,22 @@ func (se *Sessions) sessionKill(ctx context.Context, _ api.Principal, req api.Se
 		session.Initiator, session.Target, node),
 		map[string]any{"node": node, "initiator": session.Initiator, "target": session.Target, "tsih": n})
 	return api.Done{APIVersion: api.Version, Index: se.Cluster().Index(),
-		Message: fmt.Sprintf("the session of %s on %s was closed; to keep the initiator from logging in again, "+
-			"run %s", session.Initiator, node, advice.Run("acl remove %s %s", session.Target, session.Initiator))}, nil
+		Message: fmt.Sprintf("the session of %s on %s was closed; %s", session.Initiator, node,
+			keepingOut(se.Storage().Targets[session.Target], &session))}, nil
+}
+
+// keepingOut returns the advice on how to keep the initiator of a session out of the target t, which
+// may be nil.
+func keepingOut(t *storage.Target, s *api.Session) string {
+	switch {
+	case t == nil:
+		return "the initiator may log in again"
+	case isDisk(t):
+		return "the initiator may log in again until its disk is detached"
+	case !t.ACL.Open && slices.Contains(t.ACL.Initiators, s.Initiator):
+		return "to keep the initiator from logging in again, run " + advice.Run("acl remove %s %s", t.IQN, s.Initiator)
+	}
+	return fmt.Sprintf("the initiator may log in again, because %v", admission.Of(t))
 }
 
 var routeKill = httpapi.NodeRoute[killRequest, api.Done]("POST", pathKill, api.ForMembers)

@@ -73,44 +73,6 @@ func (ex *exports) targetDelete(ctx context.Context, _ api.Principal, req api.Ta
 	return httpapi.Done(res, err, "target "+iqn+" was deleted; its volumes were kept")
 }
 
-func (ex *exports) aclChange(ctx context.Context, _ api.Principal, q api.ACLChange) (api.Target, error) {
-	iqn, err := ex.admin.TargetIQN(q.Target)
-	if err != nil {
-		return api.Target{}, err
-	}
-	canon := func(a api.ACL) (storage.ACL, error) {
-		c, err := storage.CanonicalACL(storage.ACL{Initiators: a.Initiators, CIDRs: a.Addresses, Accounts: a.Accounts})
-		if err != nil {
-			return c, api.Errorf(api.CodeUsage, "", "%v", err)
-		}
-		return c, nil
-	}
-	add, err := canon(q.Add)
-	if err != nil {
-		return api.Target{}, err
-	}
-	rem, err := canon(q.Remove)
-	if err != nil {
-		return api.Target{}, err
-	}
-	if q.Open != nil {
-		add.Open, rem.Open = *q.Open, !*q.Open
-	}
-	var last fsm.Result
-	if rem.Open || len(rem.Initiators)+len(rem.CIDRs) > 0 {
-		if last, err = ex.Apply(ctx, storage.ACLRemove{Target: iqn, ACL: rem}); err != nil {
-			return api.Target{}, err
-		}
-	}
-	if add.Open || len(add.Initiators)+len(add.CIDRs) > 0 {
-		if last, err = ex.Apply(ctx, storage.ACLAdd{Target: iqn, ACL: add}); err != nil {
-			return api.Target{}, err
-		}
-	}
-	ex.Settle(ctx, last.Index)
-	return status.Target(ex.View(ctx), iqn)
-}
-
 // targetRoutes registers the handlers for targets, their LUNs and their access lists.
 func (ex *exports) targetRoutes(mux *httpapi.Router) {
 	feature.ReadList(ex.View, mux, api.RouteListTargets, "TargetList", status.Targets)
@@ -120,7 +82,7 @@ func (ex *exports) targetRoutes(mux *httpapi.Router) {
 	httpapi.Change(mux, api.RouteCreateTarget, volumes.Queued(ex.admin, ex.targetCreate))
 	httpapi.Change(mux, api.RouteDeleteTarget, volumes.Queued(ex.admin, ex.targetDelete))
 	httpapi.Change(mux, api.RouteSetTarget, ex.targetSet)
-	httpapi.Change(mux, api.RouteChangeACL, volumes.Queued(ex.admin, ex.aclChange))
+	httpapi.Dispatch(mux, api.RouteChangeACL, ex.placeACLChange, volumes.Queued(ex.admin, ex.aclChange))
 
 	feature.ReadList(ex.View, mux, api.RouteListLUNs, "LUNList", status.LUNs)
 	httpapi.Change(mux, api.RouteCreateLUN, volumes.Queued(ex.admin, ex.admin.CreateLUN))

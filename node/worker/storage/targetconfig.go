@@ -66,7 +66,7 @@ func (w *worker) buildTarget(want *desired, t *fsmstorage.Target, gate string, o
 	if err := applyParams(&x.conf, t.Params); err != nil {
 		return nil, fmt.Errorf("target %s: %w", t.IQN, err)
 	}
-	if t.ACL.Open {
+	if t.ACL.Open || t.ACL.Closed { // without entries, Open decides
 		x.conf.ACL.Names, x.conf.ACL.Nets = nil, nil
 	}
 

@@ -131,4 +131,12 @@ func TestEditedFile(t *testing.T) {
 	if err != nil || len(st.Targets) != 1 || len(st.Volumes) != 1 {
 		t.Errorf("%+v %+v, %v", st.Targets, st.Volumes, err)
 	}
+
+	// The rules of a new target cause no warning, but an edit that removes its last name does.
+	write("initiator-address 127.0.0.0/8", "initiator-name iqn.2026-01.org.x:me")
+	s.expect(t, "tgt-admin --update "+iqn+" -c "+file, "")
+	write("initiator-address 127.0.0.0/8")
+	if got := strings.Join(s.run(t, again), "\n"); !strings.Contains(got, "admits more initiators than before") {
+		t.Errorf("%s", got)
+	}
 }
