@@ -19,7 +19,7 @@ function of(make: Make, args: unknown[], values: a.Values = {}, options: Options
 /** notCommands lists the exports that are not actions, and the actions that only the console has. */
 export const notCommands = [
   ...["initialValues", "visibleFields", "validate", "quote", "commandLine", "perform", "diskVolume", "methodText"],
-  ...["integrityField", "createVolumeStep", "createTargetStep", "createLUNStep", "allowStep"],
+  ...["integrityField", "createVolumeStep", "createTargetStep", "createLUNStep", "allowStep", "missingEntries"],
   ...["changePassword", "enableSecondFactor", "disableSecondFactor"],
 ];
 
@@ -152,15 +152,16 @@ export const cases = [
   of(a.createLUN, [{ target: iqn }], { volume: "db", share: "on" }),
   of(a.createLUN, [{ volume: name }], { target: iqn, lun: "0", read_only: "on" }),
   of(a.deleteLUN, [{ target: iqn, lun: 3, volume: "db" }]),
-  of(a.allowInitiator, [{ initiator: "IQN.2026-01.x:<img/src='x'>" }], { target: iqn, account: "ann" }),
+  of(a.allowInitiator, [{}], { initiator: "IQN.2026-01.x:<img/src='x'>", target: iqn, account: "ann", force: "on" }),
+  of(a.admitRefused, [{ initiator: "iqn.2026-01.x:a", address: "192.0.2.7" }, [{ iqn, acl: { addresses: ["10.0.0.0/8"] } }]], { target: iqn }),
   of(a.allowInitiator, [{ target: iqn }], { initiator: "192.0.2.77/26, 192.0.2.1\n2001:DB8:0:0:1::f/68 ::1 0.0.0.0/0", account: "ann" }),
-  of(a.disallowInitiator, [iqn, "192.0.2.0/24"]),
+  of(a.disallowInitiator, [iqn, "192.0.2.0/24"], { widen: "on" }),
   of(a.disallowInitiator, [iqn, text]),
   of(a.openTarget, [iqn, true]),
   of(a.openTarget, [iqn, false]),
   of(a.createAccount, [], { name, secret: " twelve'chars " }, { typed: twice(" twelve'chars ") }),
   of(a.bindAccount, [{ target: iqn }], { account: name, outgoing: "on" }),
-  of(a.bindAccount, [{ account: "ann" }], { target: "discovery" }),
+  of(a.bindAccount, [{ account: "ann" }], { target: "discovery", force: "on" }),
   of(a.unbindAccount, ["ann", iqn, true]),
   of(a.deleteAccount, [{ name }], { force: "on" }),
   of(a.closeSession, [{ node: "n1", tsih: 258 }]),
@@ -177,7 +178,8 @@ export const cases = [
     shared: "on",
     address: "192.0.2.60/24",
   }),
-  of(a.replaceHostToken, [{ name: "web1" }]),
+  of(a.replaceHostToken, [{ name: "web1", restricted: true }]),
+  of(a.replaceHostToken, [{ name: "web1" }], { volumes: "db,www" }),
   of(a.setHostVolumes, [{ name: "web1", restricted: true, volumes: ["db", "logs"] }]),
   of(a.setHostVolumes, [{ name: "web1", restricted: true, volumes: ["db"] }], { any: "on" }),
   of(a.removeHost, [{ name: "web1" }]),

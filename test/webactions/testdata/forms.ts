@@ -151,3 +151,23 @@ assert.deepEqual(collapsed(edit), []);
 // The server refuses to adopt a set-aside replica under the name of its volume.
 const setAside = a.adoptVolume({ name: "db", uuid: "164fb6f2-ca40", set_aside: {} as never });
 assert.deepEqual([a.initialValues(setAside).as, invalidFields(setAside, { as: "" })], ["db-164fb6f2", ["as"]]);
+
+// A refused login gets only the kinds of entries that its ACL checks.
+for (const [acl, want] of [
+  [{}, ["iqn.a"]],
+  [{ addresses: ["10.0.0.0/8"] }, ["192.0.2.7"]],
+  [{ addresses: ["192.0.2.0/24"] }, []],
+  [{ addresses: ["192.0.2.0/24"], closed: true }, ["iqn.a"]],
+  [{ initiators: ["iqn.a"], closed: true }, ["192.0.2.7"]],
+  [{ initiators: ["iqn.b"], addresses: ["10.0.0.0/8", "::/0"] }, ["iqn.a", "192.0.2.7"]],
+  [{ open: true }, []],
+]) {
+  assert.deepEqual(a.missingEntries(acl as never, { initiator: "iqn.a", address: "192.0.2.7" } as never), want);
+}
+
+// The wizard limits the new token of a host whose previous token was not limited.
+const unrestricted = { hosts: [{ name: "web1" }], replicas: 1, disks: [{ host: "web1", volume: "www" }] };
+const newToken = a.giveDisk("token", unrestricted as never);
+assert.deepEqual(newToken.commands({ ...a.initialValues(newToken), host: "web1", existing: "on", volume: "db" }), [
+  "host token create web1 web1.token --volume www --volume db".split(" "),
+]);

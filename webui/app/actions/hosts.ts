@@ -187,7 +187,10 @@ function diskByToken(context: DiskContext): Action {
           request: post<api.HostSet>(route`/v1/hosts/${v.host}`, { add_volumes: [volume] }),
         });
       }
-      return withToken(v.host) ? steps : [...steps, tokenStep(v.host, known ? [] : [volume])];
+      // A restricted host keeps its volumes. Any other token is limited to the disks that the host needs.
+      const attached = context.disks?.filter((d) => known && d.host === v.host).map((d) => d.volume) ?? [];
+      const volumes = known?.restricted ? [] : [...new Set([...attached, volume])];
+      return withToken(v.host) ? steps : [...steps, tokenStep(v.host, volumes)];
     },
     outcome(v, token) {
       const isNew = !!token?.key;
@@ -315,15 +318,24 @@ export function giveDisk(method: DiskMethod, context: DiskContext): Action {
   return { token: diskByToken, script: diskByScript, target: diskByTarget }[method](context);
 }
 
-/** replaceHostToken creates a new token for a host. */
-export function replaceHostToken(host: Named): Action {
+/** replaceHostToken creates a new token for a host. The form asks for the volumes of a host that is not restricted. */
+export function replaceHostToken(host: Pick<api.Host, "name" | "restricted">): Action {
+  const volumes: Field = {
+    name: "volumes",
+    label: "Volumes that the host may attach",
+    kind: "multi",
+    required: true,
+    source: volumesExcept(),
+    help: "Include every volume that the host has attached.",
+  };
   return defineWithKey({
     title: `Replace the token of host ${host.name}`,
     label: "Replace token",
     description:
       "The previous token becomes invalid immediately. The disks stay attached, and get new CHAP secrets when the host uses the new token.",
     role: "admin",
-    steps: () => tokenStep(host.name, []),
+    fields: host.restricted ? [] : [volumes],
+    steps: (v) => tokenStep(host.name, host.restricted ? [] : words(v.volumes)),
     outcome: (_, token) => ({
       message: "The token was created. It is shown only once.",
       outputs: [

@@ -1,9 +1,9 @@
 // The actions on targets, LUNs, ACLs, CHAP accounts and sessions.
 
 import type * as api from "../api.gen";
-import type { Action, Field } from "./action";
+import type { Action, Field, Values } from "./action";
 import { args, define, del, post, route, type Step } from "./define";
-import { type Named, nameField, namesOf, targetNames } from "./fields";
+import { choices, type Named, nameField, namesOf, targetNames } from "./fields";
 import { hostSteps } from "./hoststeps";
 import { between, isInitiatorName, parseNetwork, words } from "./parse";
 import { exclusive, volumesWithUse } from "./usage";
@@ -204,15 +204,66 @@ function aclOf(entries: string[], account = ""): api.ACLInput {
 }
 
 /** allowStep returns the step that adds entries to the ACL of a target. */
-export function allowStep(target: string, entries: string[], account = ""): Step {
+export function allowStep(target: string, entries: string[], account = "", force = false): Step {
   return {
-    args: args("acl add", [target, ...entries], { account }),
-    request: post<api.ACLChange>("/v1/acls", { target, add: aclOf(entries, account) }),
+    args: args("acl add", [target, ...entries], { account, force }),
+    request: post<api.ACLChange>("/v1/acls", { target, add: aclOf(entries, account), force: force || undefined }),
   };
 }
 
+const closeSessionsField: Field = {
+  name: "force",
+  label: "Continue even if that closes the sessions of hosts",
+  kind: "checkbox",
+  advanced: true,
+  help: "Those hosts lose their disks.",
+};
+
+/** Refused is the part of a refused login that decides how to admit it. */
+type Refused = Pick<api.RefusedLogin, "initiator" | "address" | "target">;
+
+/**
+ * missingEntries returns the entries that an ACL needs to allow a refused login, as "session refused" does. An ACL
+ * with only addresses gets no name, because its first name would lock out every other host.
+ */
+export function missingEntries(acl: api.ACL, { initiator, address }: Refused): string[] {
+  // The initiator has chosen its name, which could be taken for a network.
+  if (acl.open || !isInitiatorName(initiator)) return [];
+  const [names, networks] = [acl.initiators ?? [], acl.addresses ?? []];
+  const needsName = acl.closed || names.length > 0 || networks.length === 0;
+  const needsAddress = (acl.closed || networks.length > 0) && parseNetwork(address) !== "";
+  const inNetwork = networks.some((network) => parseNetwork(`${address}/${network.split("/")[1]}`) === network);
+  return [
+    ...(needsName && !names.includes(initiator.toLowerCase()) ? [initiator] : []),
+    ...(needsAddress && !inNetwork ? [address] : []),
+  ];
+}
+
+/** admitRefused adds what a refused login is missing to the ACL of one of the targets, which must not be empty. */
+export function admitRefused(refused: Refused, targets: Pick<api.Target, "iqn" | "acl">[]): Action {
+  const chosen = (v: Values) => targets.find((t) => t.iqn === v.target) ?? targets[0];
+  return define({
+    title: `Allow ${refused.initiator} to log in`,
+    label: "Allow initiator",
+    description: "The ACL gets the host's name, its address or both, depending on which of them the ACL checks.",
+    role: "operator",
+    fields: [
+      {
+        name: "target",
+        label: "Target",
+        kind: "select",
+        required: true,
+        initial: refused.target,
+        options: choices(targets.map((t) => t.iqn)),
+      },
+    ],
+    steps: (v) => allowStep(chosen(v).iqn, missingEntries(chosen(v).acl, refused)),
+    outcome: (v) => `The ACL of ${chosen(v).iqn} was extended.`,
+  });
+}
+
 /** allowInitiator adds names or addresses to the ACL of a target. The form asks for a missing target. */
-export function allowInitiator(given: { target?: string; initiator?: string } = {}): Action {
+export function allowInitiator(given: { target?: string } = {}): Action {
   return define({
     title: "Allow an initiator to log in",
     label: "Allow initiator",
@@ -225,7 +276,6 @@ export function allowInitiator(given: { target?: string; initiator?: string } = 
         label: "Initiator names or addresses",
         kind: "lines",
         required: true,
-        initial: given.initiator,
         placeholder: "iqn.1993-08.org.debian:01:abc\n192.0.2.0/24",
         help: "Linux has the name in /etc/iscsi/initiatorname.iscsi. Enter one name, IP address or network on each line.",
         check(text) {
@@ -244,8 +294,9 @@ export function allowInitiator(given: { target?: string; initiator?: string } = 
         help: "Any host can claim any name. The account must be bound to the target.",
         when: (v) => words(v.initiator).some(isInitiatorName),
       },
+      closeSessionsField,
     ],
-    steps: (v) => allowStep(given.target ?? v.target, words(v.initiator), v.account),
+    steps: (v) => allowStep(given.target ?? v.target, words(v.initiator), v.account, !!v.force),
     outcome: (v) => `The ACL of ${given.target ?? v.target} was extended.`,
   });
 }
@@ -258,9 +309,18 @@ export function disallowInitiator(target: string, entry: string): Action {
     description: `Initiators that depend on this entry can no longer log in to ${target}.`,
     role: "operator",
     danger: true,
-    steps: () => ({
-      args: args("acl remove", [target, entry]),
-      request: post<api.ACLChange>("/v1/acls", { target, remove: aclOf([entry]) }),
+    fields: [
+      {
+        name: "widen",
+        label: "If this is the last name or the last address, let the remaining entries alone decide",
+        kind: "checkbox",
+        advanced: true,
+        help: "That admits further initiators. Otherwise the target is closed until you add another entry of this kind.",
+      },
+    ],
+    steps: (v) => ({
+      args: args("acl remove", [target, entry], { widen: !!v.widen }),
+      request: post<api.ACLChange>("/v1/acls", { target, remove: aclOf([entry]), widen: !!v.widen || undefined }),
     }),
     outcome: () => `${entry} was removed from the ACL.`,
   });
@@ -332,12 +392,18 @@ export function bindAccount(given: { account?: string; target?: string }): Actio
         kind: "checkbox",
         help: "The target authenticates itself with this account (mutual CHAP).",
       },
+      closeSessionsField,
     ],
     steps(v) {
       const [account, target] = [given.account ?? v.account, given.target ?? v.target];
       return {
-        args: args("account bind", [account, target], { outgoing: !!v.outgoing }),
-        request: post<api.AccountBind>("/v1/bindings", { account, target, outgoing: !!v.outgoing }),
+        args: args("account bind", [account, target], { outgoing: !!v.outgoing, force: !!v.force }),
+        request: post<api.AccountBind>("/v1/bindings", {
+          account,
+          target,
+          outgoing: !!v.outgoing,
+          force: !!v.force || undefined,
+        }),
       };
     },
     outcome: () => "The account was bound.",
@@ -384,7 +450,7 @@ export function closeSession(session: api.Session): Action {
     title: `Close the session of ${session.initiator} on ${session.node}`,
     label: "Close session",
     description:
-      "The commands of the session are aborted. The initiator logs in again unless you remove it from the ACL first.",
+      "The commands of the session are aborted. The initiator logs in again for as long as the ACL allows it.",
     role: "operator",
     subject: {
       // A storage worker that restarts gives the same handles to other sessions.

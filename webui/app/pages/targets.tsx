@@ -11,7 +11,7 @@ import { type Column, ListTable, Table } from "../components/table";
 import { useGet, useLive, useSummary } from "../data/hooks";
 import { hasRole, useSession } from "../data/session";
 import { literal } from "../data/topic";
-import { plural } from "../format";
+import { plural, sentence } from "../format";
 import { href, navigate } from "../router";
 import { loginCommands } from "./hosts/login";
 import { SessionTable } from "./hosts/sessions";
@@ -31,7 +31,7 @@ function Access({ target }: { target: Target }) {
   const entries = aclEntries(target);
   if (target.offline) return <Badge state="offline" />;
   if (target.acl.open) return <Badge state="all initiators" tone={target.incoming?.length ? "info" : "warn"} />;
-  if (entries.length === 0) return <Badge state="no initiator" tone="off" />;
+  if (entries.length === 0 || target.acl.closed) return <Badge state="no initiator" tone="off" />;
   return <>{entries.length === 1 ? entries[0] : plural(entries.length, "ACL entry", "ACL entries")}</>;
 }
 
@@ -184,7 +184,11 @@ function ACLCard({ target: t }: { target: Target }) {
       title="Allowed initiators"
       actions={<ActionButton small icon="plus" action={act.allowInitiator({ target: t.iqn })} />}
     >
-      {t.acl.open && <Notice tone="warn">The target is open to all initiators.</Notice>}
+      {(t.access || t.acl.open) && (
+        <Notice tone={t.acl.open || t.acl.closed ? "warn" : "info"}>
+          {sentence(t.access ?? "the target is open to all initiators")}
+        </Notice>
+      )}
       <Table
         label="Allowed initiators"
         rows={aclEntries(t)}

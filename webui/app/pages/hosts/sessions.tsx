@@ -1,11 +1,11 @@
 // The tables of iSCSI sessions and of refused logins.
 
 import * as act from "../../actions";
-import type { RefusedLogin, Session } from "../../api.gen";
+import type { RefusedLogin, Session, Target } from "../../api.gen";
 import { Empty } from "../../components/layout";
 import { None, Time } from "../../components/status";
 import { type Column, ListTable } from "../../components/table";
-import { useSummary } from "../../data/hooks";
+import { useList, useSummary } from "../../data/hooks";
 import type { Result, Rows } from "../../data/topic";
 import { literal, withQuery } from "../../data/topic";
 import { bytes, count, sentence } from "../../format";
@@ -78,22 +78,31 @@ const refusedColumns: Column<RefusedLogin>[] = [
   },
   { header: "Attempts", sort: "count", kind: "numeric", optional: true, cell: (r) => count(r.count) },
   { header: "Latest", sort: "last", optional: true, cell: (r) => <Time value={r.last} /> },
-  menuColumn(
-    (r) => `refused initiator ${r.initiator}`,
-    (r) => [
-      !r.auth_failed && act.allowInitiator({ target: r.target || undefined, initiator: r.initiator }),
-      { label: "Give it a disk", href: withQuery("/hosts/new-disk", { initiator: r.initiator }) },
-    ],
-  ),
 ];
+
+function refusedMenu(targets: Target[]): Column<RefusedLogin> {
+  return menuColumn(
+    (r) => `refused initiator ${r.initiator}`,
+    (r) => {
+      const refusing = targets.filter(
+        (t) => (!r.target || r.target === t.iqn) && act.missingEntries(t.acl, r).length > 0,
+      );
+      return [
+        !r.auth_failed && refusing.length > 0 && act.admitRefused(r, refusing),
+        { label: "Give it a disk", href: withQuery("/hosts/new-disk", { initiator: r.initiator }) },
+      ];
+    },
+  );
+}
 
 /** RefusedTable lists refused logins. */
 export function RefusedTable({ result, pageSize }: { result: Result<Rows<RefusedLogin>>; pageSize?: number }) {
+  const targets = useList<Target>("/v1/targets", { fields: "iqn,acl" });
   return (
     <ResultTable
       label="Refused logins"
       result={result}
-      columns={refusedColumns}
+      columns={[...refusedColumns, refusedMenu(targets.data?.items ?? [])]}
       sort="-last"
       pageSize={pageSize}
       searchText={pageSize ? undefined : (r) => `${r.initiator} ${r.address} ${r.target} ${r.cause}`}
