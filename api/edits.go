@@ -42,6 +42,7 @@ type JobEdit struct {
 	Repository *string `json:"repository,omitempty" audit:"show"`
 	FullEvery  *int    `json:"full_every,omitempty"`
 	Verify     *bool   `json:"verify,omitempty"`
+	NoSave     *bool   `json:"no_save,omitempty"`
 	Rate       *int64  `json:"rate,omitempty"`
 	Parallel   *int    `json:"parallel,omitempty"`
 

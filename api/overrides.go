@@ -33,3 +33,6 @@ func (q ACLChange) Overrides() bool { return q.Force || q.Widen }
 
 // Overrides implements Overrider.
 func (q AccountBind) Overrides() bool { return q.Force }
+
+// Overrides implements Overrider.
+func (q VolumeRecover) Overrides() bool { return q.Force }

@@ -5,6 +5,9 @@ const (
 	// ProblemReplicaSetAside means that a node keeps a replica that has lost a forced quorum, a forced
 	// promotion or a dispute, until an administrator adopts or discards it.
 	ProblemReplicaSetAside ProblemCode = "replica.set-aside"
+	// ProblemVolumeUnrecorded means that nodes have the data of a volume that is not in the cluster state, until an
+	// administrator recovers it.
+	ProblemVolumeUnrecorded ProblemCode = "volume.unrecorded"
 	// ProblemNodeStorageUnmounted means that the disk that held a node's storage.dir is not mounted, so
 	// the node neither opens nor creates replicas.
 	ProblemNodeStorageUnmounted ProblemCode = "node.storage-unmounted"

@@ -32,6 +32,8 @@ type SiteRecover struct {
 	// Newest restores each volume from its newest backup, even if the volumes of a service then show
 	// different moments.
 	Newest bool `json:"newest,omitempty"`
+	// At leaves out the saves, backups and replicas that may be newer than this time.
+	At time.Time `json:"at,omitzero"`
 	// Plan is SiteRecovery.Plan of the plan that the user has accepted. If it is set, the recovery is
 	// refused if the plan has changed.
 	Plan string `json:"plan,omitempty" audit:"show"`

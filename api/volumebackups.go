@@ -238,6 +238,8 @@ type BackupSchedule struct {
 	FullEvery int `json:"full_every,omitempty"`
 	// Verify reads each new backup back before older backups are deleted.
 	Verify bool `json:"verify,omitempty"`
+	// NoSave keeps the cluster's configuration and secrets out of the repository. It needs cluster format 5.
+	NoSave bool `json:"no_save,omitempty"`
 	// Rate limits the traffic with the repository, in bytes per second. 0 means no limit.
 	Rate int64 `json:"rate,omitempty"`
 }

@@ -28,6 +28,7 @@ func TestReadersRefuseADiskImage(t *testing.T) {
 		"config check -",
 		"config import IMAGE",
 		"init --restore IMAGE",
+		"cluster recover IMAGE",
 		"cluster save " + filepath.Join(dir, "saved") + " --passphrase-file IMAGE",
 		"account create a --secret-file IMAGE",
 		"account create a",

@@ -33,13 +33,7 @@ func (a *app) volumeAdoptCmd() *cobra.Command {
 			}
 			return printList(a, l, lost)
 		}
-		req.RequestID = uuid.NewString()
-		v, err := post[api.Volume](ctx, a, api.PathLost+"/"+url.PathEscape(args[0])+"/adopt", req)
-		if err != nil {
-			return err
-		}
-		a.warn(v.Warning)
-		return printOne(a, v, volumeView(v))
+		return a.adopt(ctx, args[0], req.As)
 	})
 	c.Long = `Recover a volume, with its data and its WWID, from the replica files that remain
 on the nodes. Use this command if the cluster state was lost on every node and
@@ -55,6 +49,16 @@ with its snapshots and a new WWID, and needs --as. To erase it instead, use
 "clusteradm volume discard".`
 	c.Flags().StringVar(&req.As, "as", "", "recover the volume under this name")
 	return c
+}
+
+// adopt turns the replica files with a name or a UUID into a volume. as is its new name, or empty.
+func (a *app) adopt(ctx context.Context, name, as string) error {
+	v, err := postInTime[api.Volume](ctx, a, api.PathLost+"/"+url.PathEscape(name)+"/adopt", api.VolumeAdopt{As: as, RequestID: uuid.NewString()})
+	if err != nil {
+		return err
+	}
+	a.warn(v.Warning)
+	return printOne(a, v, volumeView(v))
 }
 
 // lostCause returns why a volume is listed, or why one of its replicas cannot be read.
@@ -83,7 +87,7 @@ func (a *app) volumeDiscardCmd() *cobra.Command {
 	c.Long = `Erase a replica that was set aside, with its snapshots and its key. This cannot
 be undone. The volume to which the replica belonged is not affected.
 
-"clusteradm volume adopt" lists these replicas. NAME is the UUID in that list,
+"clusteradm volume recover" lists these replicas. NAME is the UUID in that list,
 or the volume's name if only one of its replicas was set aside.`
 	return c
 }

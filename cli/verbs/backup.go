@@ -157,18 +157,8 @@ LUNs, the services and the schedules of VOLUME. The previous volume is kept unde
 another name and WWID. Like a rollback, this is refused while VOLUME is in use. If
 VOLUME no longer exists, the new volume gets the identity that it had.`,
 		func(c *cobra.Command, args []string) (string, any, error) {
-			switch q.Volume = args[2]; {
-			case emptyName(c, "node", q.Nodes):
-				return "", nil, flagUsage(c, "--node must not be empty")
-			case c.Flags().Changed("replicas") && q.Replicas < 1:
-				return "", nil, flagUsage(c, "--replicas must be at least 1")
-			case q.Force && !inPlace:
-				return "", nil, flagUsage(c, "--force requires --in-place")
-			case inPlace:
-				return backupPath(args) + "/restore-in-place", q,
-					a.confirm(c.Context(), "Replace the contents of volume "+clean(args[2])+" with backup "+clean(args[1]))
-			}
-			return backupPath(args) + "/restore", q.BackupRestore, nil
+			q.Volume = args[2]
+			return a.restoreRequest(c, args[:2], q, inPlace)
 		})
 	c.Example = "  clusteradm backup restore offsite 20260131-020000-9f0e1a2b3c4d db-restored"
 	c.Flags().IntVar(&q.Replicas, "replicas", 0, "number of replicas (default: as the original volume)")
@@ -200,4 +190,20 @@ backup's chain, the command fails unless you pass --other-cluster.`,
 	c.Flags().BoolVar(&q.Dependents, "dependents", false, "also delete the incremental backups that depend on this backup")
 	c.Flags().BoolVar(&q.OtherCluster, "other-cluster", false, "delete the backup even if another cluster may be adding to its chain")
 	return c
+}
+
+// restoreRequest validates the restore of the backup that args name, and returns its path and its body.
+func (a *app) restoreRequest(c *cobra.Command, args []string, q api.BackupRestoreInPlace, inPlace bool) (string, any, error) {
+	switch {
+	case emptyName(c, "node", q.Nodes):
+		return "", nil, flagUsage(c, "--node must not be empty")
+	case c.Flags().Changed("replicas") && q.Replicas < 1:
+		return "", nil, flagUsage(c, "--replicas must be at least 1")
+	case q.Force && !inPlace:
+		return "", nil, flagUsage(c, "--force requires --in-place")
+	case inPlace:
+		return backupPath(args) + "/restore-in-place", q,
+			a.confirm(c.Context(), "Replace the contents of volume "+clean(q.Volume)+" with backup "+clean(args[1]))
+	}
+	return backupPath(args) + "/restore", q.BackupRestore, nil
 }

@@ -83,16 +83,7 @@ and continues if you interrupt the command; see "clusteradm backup job".`
 		if err != nil {
 			return err
 		}
-		ctx, cancel := context.WithTimeout(c.Context(), a.timeout)
-		defer cancel()
-		j, err := post[api.BackupJob](ctx, a, path, body)
-		if err != nil {
-			return err
-		}
-		if a.warn(j.Warning); *noWait {
-			return printOne(a, j, backupJobView())
-		}
-		return a.followBackupJob(c.Context(), j.ID)
+		return a.runBackupJob(c.Context(), path, body, *noWait)
 	}
 	return c
 }
@@ -145,4 +136,17 @@ func (a *app) awaitBackupJob(ctx context.Context, id string, observe func(api.Ba
 		}
 		return j.State.Finished(), nil
 	})
+}
+
+// runBackupJob starts a job, and waits for it unless noWait is set.
+func (a *app) runBackupJob(ctx context.Context, path string, body any, noWait bool) error {
+	j, err := postInTime[api.BackupJob](ctx, a, path, body)
+	if err != nil {
+		return err
+	}
+	a.warn(j.Warning)
+	if noWait {
+		return printOne(a, j, backupJobView())
+	}
+	return a.followBackupJob(ctx, j.ID)
 }

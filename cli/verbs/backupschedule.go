@@ -47,6 +47,7 @@ snapshot, which it takes as "service snapshot" does.`,
 	keepFlags(c, "backup", &keep, "number of backups to keep for each volume")
 	f.IntVar(&p.FullEvery, "full-every", 14, "write a full backup when a chain has this many backups")
 	f.BoolVar(&p.Verify, "verify", false, "read each new backup back before older backups are deleted")
+	f.BoolVar(&p.NoSave, "no-save", false, "do not store the cluster's configuration and secrets in the repository")
 	f.Var((*sizeFlag)(&p.Rate), "rate", backupRateUsage)
 	f.BoolVar(&p.Together, "together", false, "back up all volumes from one snapshot")
 	scheduledServiceFlags(c, &p.ScheduledService)
@@ -64,6 +65,9 @@ func backupScheduleSummary(p *api.BackupSchedule) string {
 	}
 	if p.Verify {
 		text += ", verified"
+	}
+	if p.NoSave {
+		text += ", without saves"
 	}
 	if p.Rate > 0 {
 		text += ", at " + size.Format(p.Rate) + "/s"

@@ -74,18 +74,7 @@ A file or device that you provided with --store is never erased.`
 func (a *app) volumeUndeleteCmd() *cobra.Command {
 	var req api.VolumeUndelete
 	c := a.verb("undelete NAME", "Restore a deleted volume", func(ctx context.Context, args []string) error {
-		req.RequestID = uuid.NewString()
-		v, err := post[api.Volume](ctx, a, deletedPath(args[0])+"/undelete", req)
-		if err != nil {
-			return err
-		}
-		a.warn(v.Warning)
-		if err := printOne(a, v, volumeView(v)); err != nil || len(v.LUNs) > 0 || v.Tenant != "" ||
-			a.format != "table" && a.format != "wide" {
-			return err
-		}
-		fmt.Fprintf(a.Err, "the volume has no LUN yet; next: %s\n", advice.Run("lun create %s --target TARGET", v.Name))
-		return nil
+		return a.undelete(ctx, args[0], req.As)
 	})
 	c.Long = `Restore a deleted volume with its data and its WWID. The restored volume has no
 LUN. To create one, run "clusteradm lun create NAME --target TARGET".
@@ -95,4 +84,20 @@ volume list --deleted" shows.`
 	c.Flags().StringVar(&req.As, "as", "", "restore the volume under this name")
 	c.ValidArgsFunction = complete(a, api.PathDeleted, func(v api.DeletedVolume) string { return v.Name })
 	return c
+}
+
+// undelete restores the deleted volume with a name or a UUID. as is its new name, or empty.
+func (a *app) undelete(ctx context.Context, name, as string) error {
+	req := api.VolumeUndelete{As: as, RequestID: uuid.NewString()}
+	v, err := postInTime[api.Volume](ctx, a, deletedPath(name)+"/undelete", req)
+	if err != nil {
+		return err
+	}
+	a.warn(v.Warning)
+	if err := printOne(a, v, volumeView(v)); err != nil || len(v.LUNs) > 0 || v.Tenant != "" ||
+		a.format != "table" && a.format != "wide" {
+		return err
+	}
+	fmt.Fprintf(a.Err, "the volume has no LUN yet; next: %s\n", advice.Run("lun create %s --target TARGET", v.Name))
+	return nil
 }

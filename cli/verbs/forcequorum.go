@@ -18,9 +18,7 @@ func (a *app) clusterCmd() *cobra.Command {
 }
 
 func (a *app) forceCmd() *cobra.Command {
-	const name = "cluster force-quorum"
-	var reset, reason string
-	var options api.RollbackOptions
+	var r restoreArgs
 	c := a.verb("force-quorum", "Force quorum after a majority of the voters is permanently lost", nil)
 	c.Long = `Force quorum after so many voters are permanently lost that the remaining voters
 can never form a majority. The state of this node becomes the state of the whole
@@ -46,41 +44,47 @@ user name and --reason are recorded permanently in "clusteradm fence history".`
 	c.Example = "  clusteradm cluster force-quorum\n  clusteradm cluster force-quorum --yes-i-reset-them n2,n3 " +
 		"--reason 'fire in the other server room'"
 	c.RunE = func(c *cobra.Command, _ []string) error {
-		ctx := c.Context() // no deadline, because the operator may need to walk to the machines
-		if a.addr != "" {
-			return usagef("", "%s: --addr is not supported; run the command on the node itself", name)
-		}
-		pctx, cancel := context.WithTimeout(ctx, a.timeout)
-		defer cancel()
-		p, err := get[api.ForcePlan](pctx, a, api.PathForce)
-		if err != nil {
-			return err
-		}
-		warning := a.warnOfRisks(forceRisks(p, options))
-		again := advice.Run("%s", name) + rollbackFlags(options)
-		if reason != "" {
-			again += " --reason " + advice.Quote(reason)
-		}
-		confirm, err := a.askForce(ctx, again, reset, p.Names(), p)
-		if err != nil {
-			return err
-		}
-		fctx, cancel := context.WithTimeout(ctx, a.timeout)
-		defer cancel()
-		d, err := post[api.Done](fctx, a, api.PathForce,
-			api.Force{Lost: p.Lost, Confirm: confirm, Operator: operator(a.Env), Reason: reason,
-				RollbackOptions: options})
-		if err != nil {
-			return err
-		}
-		d.Warning = warning
-		return a.printDone(d, d.Message)
+		return a.forceQuorum(c.Context(), "cluster force-quorum", r)
 	}
-	c.Flags().StringVar(&reset, "yes-i-reset-them", "",
-		"confirm without a prompt that these lost nodes (comma-separated) are off and stay off until they can reach this node")
-	c.Flags().StringVar(&reason, "reason", "", "record this reason in the fence history")
-	addRollbackFlags(c, &options, api.ReservationsKeep)
+	c.Flags().StringVar(&r.reset, "yes-i-reset-them", "", resetUsage)
+	c.Flags().StringVar(&r.reason, "reason", "", "record this reason in the fence history")
+	addRollbackFlags(c, &r.options, api.ReservationsKeep)
 	return c
+}
+
+const resetUsage = "confirm without a prompt that these lost nodes (comma-separated) are off and stay off until they can reach this node"
+
+// forceQuorum runs the command with the given name. ctx has no deadline, because the operator may need to walk to the
+// machines.
+func (a *app) forceQuorum(ctx context.Context, name string, r restoreArgs) error {
+	if a.addr != "" {
+		return usagef("", "%s: --addr is not supported; run the command on the node itself", name)
+	}
+	pctx, cancel := context.WithTimeout(ctx, a.timeout)
+	defer cancel()
+	p, err := get[api.ForcePlan](pctx, a, api.PathForce)
+	if err != nil {
+		return err
+	}
+	warning := a.warnOfRisks(forceRisks(p, r.options))
+	again := advice.Run("%s", name) + rollbackFlags(r.options)
+	if r.reason != "" {
+		again += " --reason " + advice.Quote(r.reason)
+	}
+	confirm, err := a.askForce(ctx, again, r.reset, p.Names(), p)
+	if err != nil {
+		return err
+	}
+	fctx, cancel := context.WithTimeout(ctx, a.timeout)
+	defer cancel()
+	d, err := post[api.Done](fctx, a, api.PathForce,
+		api.Force{Lost: p.Lost, Confirm: confirm, Operator: operator(a.Env), Reason: r.reason,
+			RollbackOptions: r.options})
+	if err != nil {
+		return err
+	}
+	d.Warning = warning
+	return a.printDone(d, d.Message)
 }
 
 // askForce obtains the operator's confirmation that the nodes in lost are powered off, and returns

@@ -30,7 +30,7 @@ var helpGroups = map[string][]helpGroup{
 		{"Settings", "set label limit cache reserve min-in-sync"},
 		{"Replicas and checks", "replica handover wait scrub verify"},
 		{"Images", "import export"},
-		{"Recovery", "adopt discard key accept force-promote"},
+		{"Recovery", "recover adopt discard key accept force-promote"},
 	},
 	"fs": {
 		{"Managed filesystems", "list show create grow host adopt remove"},

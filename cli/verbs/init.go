@@ -67,7 +67,7 @@ this node itself.`
 	}
 	c.RunE = func(c *cobra.Command, args []string) error {
 		if r.file != "" {
-			return a.restore(c.Context(), r) // the prompt has no deadline
+			return a.restore(c.Context(), restoreName, r) // the prompt has no deadline
 		}
 		return found(c, args)
 	}
@@ -76,8 +76,7 @@ this node itself.`
 	c.Flags().IntVar(&q.Replicas, "replicas", 0, "default number of replicas for new volumes: 1 to 3 (see cluster defaults)")
 	c.Flags().StringVar(&r.file, "restore", "", "restore the cluster that was saved in `FILE`")
 	c.Flags().StringVar(&r.passphrase, "passphrase-file", "", passphraseUsage)
-	c.Flags().StringVar(&r.reset, "yes-i-reset-them", "",
-		"confirm without a prompt that these lost nodes (comma-separated) are off and stay off until they can reach this node")
+	c.Flags().StringVar(&r.reset, "yes-i-reset-them", "", resetUsage)
 	addRollbackFlags(c, &r.options, api.ReservationsRevoke)
 	return c
 }

@@ -49,10 +49,13 @@ The volumes keep their number of replicas. The cluster rebuilds them as soon as 
 node can take them, even if self-healing is off. A machine that joins under the
 same name gets the old node's labels, but not its fence methods.
 
-If a volume or a snapshot would be lost with the node, the command changes
-nothing and prints the --give-up list that confirms the loss. You can repeat the
-command, for example to get a new token. If no machine will take the node's
-place, run "clusteradm node remove NAME" afterward.`
+A volume that no other node can serve stays down, and returns if a machine joins
+with the node's data disk. To delete it instead, name it with --give-up. If a
+snapshot or other data of a running volume would be lost, the command changes
+nothing and prints the --give-up list that confirms the loss.
+
+You can repeat the command, for example to get a new token. If no machine will
+take the node's place, run "clusteradm node remove NAME" afterward.`
 	c.Example = "  clusteradm node replace n3\n  clusteradm node replace n3 --give-up scratch,db@monday"
 	c.Flags().StringSliceVar(&giveUp, "give-up", nil, "accept the loss of these volumes, snapshots or replicas")
 	c.ValidArgsFunction = complete(a, api.PathNodes, func(n api.Node) string { return n.Name })

@@ -384,23 +384,7 @@ pass --confirm NAME. The cluster records your user name and --reason.`
 			return usagef(advice.Run("volume status %s", args[0]),
 				"%s: --node is required: specify the node whose replica to promote", name)
 		}
-		gctx, cancel := context.WithTimeout(ctx, a.timeout)
-		defer cancel()
-		v, err := get[api.Volume](gctx, a, volumePath(args[0]))
-		if err != nil {
-			return err
-		}
-		if err := a.askPromote(ctx, name, &q, &v); err != nil {
-			return err
-		}
-		q.Operator, q.Epoch = operator(a.Env), v.Epoch
-		pctx, cancel := context.WithTimeout(ctx, a.timeout)
-		defer cancel()
-		d, err := post[api.Done](pctx, a, volumePath(v.Name, "force"), q)
-		if err != nil {
-			return err
-		}
-		return a.printDone(d, "the replica on "+q.Node+" is promoted to primary of volume "+v.Name)
+		return a.promote(ctx, advice.Run("%s %s --node %s", name, args[0], q.Node), args[0], q)
 	}
 	f := c.Flags()
 	f.StringVar(&q.Node, "node", "", "promote the replica on this node (required)")
@@ -413,9 +397,26 @@ pass --confirm NAME. The cluster records your user name and --reason.`
 	return c
 }
 
+// promote force-promotes a replica after the user's confirmation. command is the user's command without its options.
+func (a *app) promote(ctx context.Context, command, volume string, q api.VolumeForce) error {
+	v, err := getInTime[api.Volume](ctx, a, volumePath(volume))
+	if err != nil {
+		return err
+	}
+	if err := a.askPromote(ctx, command, &q, &v); err != nil {
+		return err
+	}
+	q.Operator, q.Epoch = operator(a.Env), v.Epoch
+	d, err := postInTime[api.Done](ctx, a, volumePath(v.Name, "force"), q)
+	if err != nil {
+		return err
+	}
+	return a.printDone(d, "the replica on "+q.Node+" is promoted to primary of volume "+v.Name)
+}
+
 // askPromote requires the user to confirm by retyping the volume's name.
-func (a *app) askPromote(ctx context.Context, name string, q *api.VolumeForce, v *api.Volume) error {
-	again := advice.Run("%s %s --node %s --confirm %s", name, v.Name, q.Node, v.Name)
+func (a *app) askPromote(ctx context.Context, command string, q *api.VolumeForce, v *api.Volume) error {
+	again, name := command+" --confirm "+advice.Quote(v.Name), strings.Join(strings.Fields(command)[1:3], " ")
 	if q.GiveUp != "" {
 		again += " --give-up " + advice.Quote(q.GiveUp)
 	}

@@ -109,28 +109,28 @@ func sameFile(a, b string) bool {
 	return errA == nil && errB == nil && os.SameFile(x, y)
 }
 
-// restoreArgs holds the arguments of clusteradm init --restore.
+// restoreArgs holds the arguments of a recovery of the cluster state.
 type restoreArgs struct {
-	file, passphrase, reset string
-	options                 api.RollbackOptions
+	file, passphrase, reset, reason string
+	options                         api.RollbackOptions
 }
 
 const restoreName = "init --restore"
 
-func (a *app) restore(ctx context.Context, r restoreArgs) error {
+func (a *app) restore(ctx context.Context, name string, r restoreArgs) error {
 	if a.addr != "" {
-		return usagef("", "%s: --addr is not supported; run the command on the node itself", restoreName)
+		return usagef("", "%s: --addr is not supported; run the command on the node itself", name)
 	}
 	b, err := textfile.ReadFile(r.file, api.MaxSaved)
 	if err != nil {
-		return fileError(restoreName, err)
+		return fileError(name, err)
 	}
-	phrase, err := a.passphrase(ctx, restoreName, r.passphrase)
+	phrase, err := a.passphrase(ctx, name, r.passphrase)
 	if err != nil {
 		return err
 	}
 
-	q := api.Restore{File: b, Passphrase: phrase, Operator: operator(a.Env), RollbackOptions: r.options}
+	q := api.Restore{File: b, Passphrase: phrase, Operator: operator(a.Env), Reason: r.reason, RollbackOptions: r.options}
 	pctx, cancel := context.WithTimeout(ctx, a.timeout)
 	defer cancel()
 	p, err := post[api.RestorePlan](pctx, a, api.PathRestorePlan, q)
@@ -144,7 +144,7 @@ func (a *app) restore(ctx context.Context, r restoreArgs) error {
 	}
 	if lost := p.Confirmation(); lost != "" {
 		fmt.Fprintf(a.Err, "cluster %s, saved on %s\n", clean(p.Cluster), p.Saved.UTC().Format(time.DateTime)+"Z")
-		again := advice.Run("init --restore %s", r.file)
+		again := advice.Run("%s", name) + " " + advice.Quote(r.file)
 		if r.passphrase != "" {
 			again += " --passphrase-file " + advice.Quote(r.passphrase)
 		}
@@ -159,7 +159,7 @@ func (a *app) restore(ctx context.Context, r restoreArgs) error {
 		// A node reports a quorum until its lease expires, even if the voters have just been lost.
 		return api.Errorf(api.CodeTimeout, "clusteradm status, on "+p.Lives+"; if that node has lost its quorum, repeat the command",
 			"%s: nothing was restored, because %s reported a running cluster, but this node has not rejoined that cluster yet: %s",
-			restoreName, p.Lives, api.AsError(err).Message)
+			name, p.Lives, api.AsError(err).Message)
 	}
 	if err != nil {
 		return err

@@ -36,6 +36,7 @@ removes them. While a run is in progress, only --when can change.
 	repository := f.String("repository", "", "write the backups to this repository")
 	fullEvery := f.Int("full-every", 0, "write a full backup when a chain has this many backups")
 	verify := f.Bool("verify", false, "read each new backup back before older backups are deleted; --verify=false ends that")
+	noSave := f.Bool("no-save", false, "do not store the cluster's configuration with the backups; --no-save=false ends that")
 	var rate int64
 	f.Var((*sizeFlag)(&rate), "rate", "maximum bytes per second of a backup or a scrub, such as 50M")
 	parallel := f.Int("parallel", 0, "number of volumes to scrub at a time")
@@ -68,7 +69,7 @@ removes them. While a run is in progress, only --when can change.
 			KeepMonthly: ifGiven(c, "keep-monthly", &keep.monthly), KeepYearly: ifGiven(c, "keep-yearly", &keep.yearly),
 			Repository: ifGiven(c, "repository", repository), FullEvery: ifGiven(c, "full-every", fullEvery),
 			Verify: ifGiven(c, "verify", verify), Rate: ifGiven(c, "rate", &rate), Parallel: ifGiven(c, "parallel", parallel),
-			Directory: ifGiven(c, "dir", dir), PassphraseFile: ifGiven(c, "passphrase-file", passphraseFile)}}
+			NoSave: ifGiven(c, "no-save", noSave), Directory: ifGiven(c, "dir", dir), PassphraseFile: ifGiven(c, "passphrase-file", passphraseFile)}}
 		if unset["rate"] {
 			q.Rate = new(int64(0))
 		}

@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/spf13/cobra"
 
@@ -71,8 +72,9 @@ Repeat the command to wait for it again, or to retry what has failed.`
 	nodes := f.StringSlice("map-node", nil, "replace the lost node OLD with the node NEW, as OLD=NEW; can be repeated")
 	f.StringSliceVar(&q.UseVolumes, "use-volume", nil, "use the existing volume with this name instead of a backup; can be repeated")
 	f.BoolVar(&q.Newest, "newest", false, "restore the newest backup of each volume, even if a service's volumes then do not match")
+	at := f.String("at", "", "use nothing that is newer than this `TIME`, such as 2026-01-31T12:00:00Z")
 	dryRun := f.Bool("dry-run", false, "only add the repository and show the plan")
-	onlyOnce(c, "name", "cluster")
+	onlyOnce(c, "name", "cluster", "at")
 	c.RunE = func(c *cobra.Command, args []string) (err error) {
 		for _, text := range *nodes {
 			from, to, _ := strings.Cut(text, "=")
@@ -80,6 +82,11 @@ Repeat the command to wait for it again, or to retry what has failed.`
 				return flagUsage(c, fmt.Sprintf("invalid --map-node %q: must be OLD=NEW", text))
 			}
 			q.Nodes = append(q.Nodes, api.SiteNode{Old: from, New: to})
+		}
+		if f.Changed("at") {
+			if q.At, err = parseMoment(*at); err != nil {
+				return flagUsage(c, fmt.Sprintf("invalid --at %q: must be a time such as 2026-01-31T12:00:00Z or \"2026-01-31 12:00\"", *at))
+			}
 		}
 		add.Location = args[0]
 		q.Repository, err = a.siteRepository(c, add)
@@ -89,6 +96,17 @@ Repeat the command to wait for it again, or to retry what has failed.`
 		return a.recoverSite(c.Context(), q, *dryRun)
 	}
 	return c
+}
+
+// parseMoment reads a time. Without a zone, it is the local time.
+func parseMoment(text string) (t time.Time, err error) {
+	text = strings.Replace(strings.ToUpper(strings.TrimSpace(text)), " ", "T", 1)
+	for _, layout := range []string{time.RFC3339, "2006-01-02T15:04Z07:00", "2006-01-02T15:04:05", "2006-01-02T15:04"} {
+		if t, err = time.ParseInLocation(layout, text, time.Local); err == nil {
+			break
+		}
+	}
+	return t.UTC(), err
 }
 
 // siteRepository returns the name of the repository at a location, which it adds if necessary.
@@ -112,19 +130,19 @@ func (a *app) siteRepository(c *cobra.Command, q api.RepositoryAdd) (string, err
 		return "", api.Errorf(api.CodeExists, "repeat the command with another --name",
 			"backup repository %s already exists at another location", q.Name)
 	}
-	r, err := sitePost[api.Repository](c.Context(), a, api.PathRepositories, q)
+	r, err := postInTime[api.Repository](c.Context(), a, api.PathRepositories, q)
 	return r.Name, err
 }
 
-// sitePost limits one request, so that the questions and the waits have no time limit.
-func sitePost[T any](ctx context.Context, a *app, path string, in any) (T, error) {
+// postInTime limits one request, so that the questions and the waits have no time limit.
+func postInTime[T any](ctx context.Context, a *app, path string, in any) (T, error) {
 	ctx, cancel := context.WithTimeout(ctx, a.timeout)
 	defer cancel()
 	return post[T](ctx, a, path, in)
 }
 
 func (a *app) recoverSite(ctx context.Context, q api.SiteRecover, dryRun bool) error {
-	plan, err := sitePost[api.SiteRecovery](ctx, a, api.PathSiteRecovery+"/plan", q)
+	plan, err := postInTime[api.SiteRecovery](ctx, a, api.PathSiteRecovery+"/plan", q)
 	switch {
 	case err != nil:
 		return err
@@ -139,7 +157,7 @@ func (a *app) recoverSite(ctx context.Context, q api.SiteRecover, dryRun bool) e
 		return err
 	}
 	q.Plan = plan.Plan
-	if _, err := sitePost[api.SiteRecovery](ctx, a, api.PathSiteRecovery, q); err != nil {
+	if _, err := postInTime[api.SiteRecovery](ctx, a, api.PathSiteRecovery, q); err != nil {
 		return err
 	}
 	return a.followSite(ctx)
@@ -158,7 +176,7 @@ func (a *app) confirmSite(ctx context.Context) error {
 	if err := a.confirm(ctx, "confirm that the original cluster "+clean(r.Cluster)+" is gone and will not run again"); err != nil {
 		return err
 	}
-	if _, err := sitePost[api.SiteRecovery](ctx, a, api.PathSiteRecovery+"/confirm", nil); err != nil {
+	if _, err := postInTime[api.SiteRecovery](ctx, a, api.PathSiteRecovery+"/confirm", nil); err != nil {
 		return err
 	}
 	return a.followSite(ctx)

@@ -37,15 +37,10 @@ func (a *app) snapshotRollbackCmd() *cobra.Command {
 		default:
 			r, others, err = a.startRollback(c.Context(), args[0], args[1], req)
 		}
-		if err == nil {
-			err = a.printRollback(r)
-		}
-		if err != nil || noWait {
+		if err != nil {
 			return err
 		}
-		return a.runWaiter(c, r.Volume, func(a *app, ctx context.Context, _ string) (string, error) {
-			return a.awaitRollback(ctx, r, others)
-		})
+		return a.showRollback(c, r, others, noWait)
 	}
 	c.Long = `Restore a volume to one of its snapshots. The cluster first takes a snapshot of
 the current contents, so that you can undo the rollback. Newer snapshots are kept.
@@ -72,6 +67,16 @@ if you interrupt the command or if a node fails.`
 	f.BoolVar(&resume, "resume", false, "wait for the unfinished rollback, and restart it if it is paused")
 	f.BoolVar(&abort, "abort", false, "stop the unfinished rollback, and keep the partly restored contents")
 	return a.withLongTimeout(c)
+}
+
+// showRollback prints a rollback that has started, and waits for it unless noWait is set.
+func (a *app) showRollback(c *cobra.Command, r api.VolumeRollback, others []string, noWait bool) error {
+	if err := a.printRollback(r); err != nil || noWait {
+		return err
+	}
+	return a.runWaiter(c, r.Volume, func(a *app, ctx context.Context, _ string) (string, error) {
+		return a.awaitRollback(ctx, r, others)
+	})
 }
 
 // getInTime is get with the time limit of one request, for commands that also wait for the user.

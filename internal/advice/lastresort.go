@@ -9,7 +9,7 @@ import (
 // rule. The rule depends only on the command, so it also holds for problems that are added later.
 var (
 	// lastResorts has the commands that are always a last resort.
-	lastResorts = []string{"account delete", "acl remove", "backup remove", "cluster force-quorum", "fence run",
+	lastResorts = []string{"account delete", "acl remove", "backup remove", "cluster force-quorum", "cluster recover", "fence run",
 		"fence_manual", "fs remove", "fs resume", "isns disable", "lun delete", "node remove", "node replace", "portal rm",
 		"portal takeover", "service release", "share remove", "snapshot release", "snapshot remove", "target delete",
 		"volume accept", "volume delete", "volume discard", "volume force-promote", "volume min-in-sync",
@@ -36,6 +36,7 @@ func (a *Action) isLastResort() bool {
 	case given("help"):
 		return false
 	case a.Name == "snapshot rollback" && !given("resume"),
+		a.Name == "volume recover" && given("from") && !given("as"),
 		a.Name == "target address" && slices.Contains(a.Args, "none"),
 		a.Name == "service edit" && strings.HasPrefix(a.Flags["set"], "nas:accept_"):
 		return true

@@ -46,4 +46,7 @@ const (
 	RemovedRoles = 5
 	// BusyLinks lets a node say in the probes of its two networks that it moves bulk data.
 	BusyLinks = 5
+	// Recovery lets volumes outlive their nodes and continue from spare copies, lets a full disk erase only its own
+	// replica of a deleted volume, and lets a replica prove that the cluster state has gone back in time.
+	Recovery = 5
 )

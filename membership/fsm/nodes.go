@@ -44,4 +44,6 @@ type NodeStep string
 const (
 	NodeLeaves NodeStep = "leave"
 	NodeGoes   NodeStep = "remove"
+	// NodeIsReplaced is like NodeGoes, but volumes may continue to list the node for the data on its disk.
+	NodeIsReplaced NodeStep = "replace"
 )

@@ -574,7 +574,7 @@ func (d *Daemon) local(w http.ResponseWriter, r *http.Request) {
 			Problems: []api.Problem{{Severity: api.HealthUninit, Code: api.ProblemNodeNoCluster, Kind: "node", Name: d.cfg.Name,
 				What: "this node does not belong to a cluster", Cause: "it has not created or joined a cluster yet",
 				Action: "join a cluster with clusteradm join HOST:PORT (get a token with clusteradm token create " +
-					"on a member), restore a cluster with clusteradm init --restore FILE, or create a new cluster",
+					"on a member), restore a cluster with clusteradm cluster recover FILE, or create a new cluster",
 				Command: create, CommandAction: api.ActionOf(create)}},
 			Nodes: []api.Node{}, Volumes: []api.Volume{}, Fences: []api.Fence{}, LUNs: []api.LUN{}, Targets: []api.Target{}}, nil
 	}))

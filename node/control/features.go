@@ -52,6 +52,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/feature/users"
 	"github.com/blockhouse-san/blockhouse/node/feature/volumebackup"
 	"github.com/blockhouse-san/blockhouse/node/feature/volumegroups"
+	"github.com/blockhouse-san/blockhouse/node/feature/volumerecovery"
 	"github.com/blockhouse-san/blockhouse/node/feature/volumes"
 	"github.com/blockhouse-san/blockhouse/node/feature/watch"
 )
@@ -79,6 +80,7 @@ type features struct {
 	users      *users.Users
 
 	volumeBackups *volumebackup.Backups
+	recovery      *volumerecovery.Recovery
 }
 
 // deps returns the dependencies from which the features are built.
@@ -114,8 +116,9 @@ func (m *member) makeFeatures() {
 	m.joins = join.New(deps, self, accounts, fences, m.admin)
 	m.partitions = quorum.NewPartitions(deps, self, m.rules, m.laterIncarnations, m.readOnly)
 	m.restarts = upgrade.NewRestarts(deps, func() { m.kick() })
-	m.backups = backup.New(deps, m.d.restorer(), m.admin)
+	m.backups = backup.New(deps, m.d.restorer())
 	m.volumeBackups = volumebackup.New(deps, m.admin)
+	m.recovery = volumerecovery.New(m.admin, m.volumeBackups)
 	m.admin.Backups = m.volumeBackups.OfVolume
 	m.joins.RefuseLeave = m.volumeBackups.RefuseLeave
 	haServices, definer := services.New(deps)
@@ -148,6 +151,7 @@ func (m *member) makeFeatures() {
 		erasures.New(deps, func() []feature.Feature { return m.features.all }),
 		watch.New(deps, m.mayCall),
 	}, m.admin.Features(), []feature.Feature{
+		m.recovery.Feature(),
 		targets.New(deps, m.admin, logins),
 		upgrade.New(deps),
 		migration.New(deps, m.d.start, m.admin.VerifyAll),
@@ -172,7 +176,7 @@ func (m *member) makeFeatures() {
 		haServices,
 		shares.New(deps, m.admin, definer),
 		isns.New(deps),
-		site.New(deps, m.volumeBackups, definer),
+		site.New(deps, m.volumeBackups, m.recovery, definer),
 	})
 
 	m.workerHandlers = map[string]feature.WorkerHandler{}

@@ -142,6 +142,6 @@ func (d *Daemon) awaitMigrated(ctx context.Context) (api.Done, error) {
 			return api.Done{}, gate.Refusal()
 		}
 		return api.Done{}, api.Errorf(api.CodeNoQuorum, "start this version on more members; if they are lost, "+
-			"run clusteradm cluster force-quorum", "the stopped members are recorded, but the migration waits for a quorum")
+			"run clusteradm cluster recover", "the stopped members are recorded, but the migration waits for a quorum")
 	}
 }

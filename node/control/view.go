@@ -71,7 +71,7 @@ func (m *member) view(ctx context.Context) status.View {
 	if !p.Stale {
 		p.FenceWhy = m.leader.FenceWaits()
 		p.Leases, p.Hangs = m.table.Leases(), m.leader.StuckTasks()
-		p.Restored, p.CutOff = m.backups.Verdicts(), m.leader.CutOffHosts()
+		p.Restored, p.CutOff = m.recovery.Verdicts(), m.leader.CutOffHosts()
 		p.Now = m.d.clock.Wall()
 		p.Ills, p.Stopping = m.leader.NodeHealth(), m.leader.Stopping()
 		if patience := 2 * m.d.cfg.Times().TTL; m.table.TimeAsLeader() > patience {

@@ -155,3 +155,10 @@ func Purge(basis Basis, v *storage.Volume, reason string) Order {
 	o.event, o.text = "volume.erased", "deleted volume "+v.Name+" was erased because "+reason
 	return o
 }
+
+// DeletedReplica returns the order to erase the replica of a deleted volume on a node that needs the space.
+func DeletedReplica(v *storage.Volume, node, reason string) Order {
+	o := newOrder(LastResort, api.EraseReplica, v, reason, storage.DeletedReplicaRemove{UUID: v.Config.UUID, Index: v.Kept.Index, Node: node})
+	o.node = node
+	return o.announced("replica.removed", "the replica of deleted volume "+v.Name+" on "+node+" was erased")
+}

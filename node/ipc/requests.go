@@ -21,6 +21,7 @@ var WorkerRequests = []WorkerRequest{
 	{Kind: VolumeGrown, Worker: Storage},
 	{Kind: VolumeWriteThrough, Worker: Storage},
 	{Kind: VolumeNewer, Worker: Storage},
+	{Kind: VolumeAhead, Worker: Storage},
 	{Kind: VolumeSettled, Worker: Storage},
 	{Kind: SnapshotTaken, Worker: Storage},
 	{Kind: SnapshotCopies, Worker: Storage},

@@ -26,6 +26,8 @@ const (
 	VolumeWriteThrough = "volume.write-through" // {uuid, epoch}: the primary has storage.cache = "sync"
 	// {uuid, epoch, size, label}: an in-sync replica is newer than its record
 	VolumeNewer = "volume.newer"
+	// {uuid, epoch, config}: a replica has stored a configuration that its record has never had
+	VolumeAhead = "volume.ahead"
 	// {uuid, epoch, settled, end}: these hosts need no report of the write loss of that epoch, which
 	// ends if end is set
 	VolumeSettled = "volume.settled"

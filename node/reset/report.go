@@ -31,7 +31,7 @@ func printKept(out io.Writer, cfg *config.Config, left *inventory) {
 		}
 	}
 	if len(left.replicas) > 0 {
-		fmt.Fprintln(out, "to import the replicas into a new cluster, run: clusteradm volume adopt")
+		fmt.Fprintln(out, "to import the replicas into a new cluster, run: clusteradm volume recover")
 	}
 	if others := foreignFiles(cfg); len(others) > 0 {
 		fmt.Fprintf(out, "kept these files in %s, which are not Blockhouse's: %s\n", cfg.DataDir,

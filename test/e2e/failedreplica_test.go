@@ -105,10 +105,10 @@ func TestDeadDiskAndPowerCut(t *testing.T) {
 	n1.Start()
 	n2.Start()
 
-	const force = "clusteradm volume force-promote v2 --node n2"
+	const force = "clusteradm volume recover v2 --from n2"
 	for _, v := range []string{"v1", "v2"} {
 		x.waitForAdvice(v, "mount or repair the disk on n1; if that is impossible, discard the writes that exist only on n1: "+
-			"clusteradm volume force-promote "+v+" --node n2 --give-up n1")
+			"clusteradm volume recover "+v+" --from n2 --give-up n1")
 	}
 	if out, err := n3.Command(ctx, force+" --confirm v2"); err == nil || !strings.Contains(out, "Add --give-up n1") {
 		t.Errorf("the replica on n1 was given up without --give-up: %v: %s", err, out)
@@ -144,7 +144,7 @@ func TestOnlyInSyncReplicaOnFailedDisk(t *testing.T) {
 	n1.Start()
 	n2.Start()
 
-	const force = "clusteradm volume force-promote v1 --node n2"
+	const force = "clusteradm volume recover v1 --from n2"
 	x.waitForAdvice("v1", "mount or repair the disk on n1; if that is impossible, power off n1, "+
 		"confirm that with clusteradm fence_manual n1, and force-promote the replica on n2, which is missing writes: "+force)
 	n1.Shutdown()

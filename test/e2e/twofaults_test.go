@@ -58,7 +58,7 @@ func TestForcePromoteOlderReplica(t *testing.T) {
 	mount(0)
 	n3.Start()
 
-	const newer = "clusteradm volume force-promote v1 --node n3"
+	const newer = "clusteradm volume recover v1 --from n3"
 	c.Wait("status names the newer replica", 60*time.Second, func() (bool, string) {
 		s, err := n2.Status()
 		return err == nil && slices.ContainsFunc(s.Problems, func(p api.Problem) bool {
@@ -68,7 +68,7 @@ func TestForcePromoteOlderReplica(t *testing.T) {
 	if out, err := n2.Type(ctx, "clusteradm fence_manual n1"); err != nil {
 		t.Fatal(out)
 	}
-	out, err := n2.Type(ctx, "clusteradm volume force-promote v1 --node n2")
+	out, err := n2.Type(ctx, "clusteradm volume recover v1 --from n2")
 	if err != nil || !strings.Contains(out, "volume v1: the replica on n3 is newer than the replica on n2") {
 		t.Fatalf("%v: %s", err, out)
 	}

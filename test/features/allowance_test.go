@@ -222,9 +222,9 @@ func TestSchedulesTreatAHiddenVolumeAsDeleted(t *testing.T) {
 	hidden := s.hide("k8s.db")
 	for _, job := range jobs {
 		s.run(false, "schedule run "+job+"s --wait", "the volume was deleted")
-		s.run(false, "schedule add "+job+" other"+flags[job]+hidden, "volume undelete")
+		s.run(false, "schedule add "+job+" other"+flags[job]+hidden, "volume recover")
 	}
-	s.run(false, "service add sql --volume "+hidden, "volume undelete")
+	s.run(false, "service add sql --volume "+hidden, "volume recover")
 	s.run(false, "volume undelete k8s.db", strings.TrimPrefix(hidden, "k8s.deleted-"), "volume list --deleted")
 	s.admin("volume delete " + hidden + " --now --yes")
 }

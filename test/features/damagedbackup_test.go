@@ -96,12 +96,12 @@ func TestRestoreGetsWhatADamagedRepositoryHas(t *testing.T) {
 
 	t.Log("a lost range of the incremental backup has the data of the full backup")
 	bucket.flipBit(t, "data/"+incremental)
-	inPlace := "backup restore r " + incremental + " db --in-place --skip-damaged"
+	inPlace := "volume recover db --from r/" + incremental + " --skip-damaged"
 	j = job(inPlace + " --yes")
 	if j.State != api.TaskFailed || j.Loss == nil || j.Loss.Bytes != 2*part || !strings.HasSuffix(j.Next, inPlace) {
 		t.Fatalf("the restore must list its loss before it replaces the volume: %s", cluster.JSON(j))
 	}
-	if p := problem(api.ProblemVolumeIncomplete, "restore-"+j.ID, true); !strings.Contains(p.Action, "--in-place --skip-damaged") {
+	if p := problem(api.ProblemVolumeIncomplete, "restore-"+j.ID, true); !strings.Contains(p.Action, "recovery from the backup with --skip-damaged") {
 		t.Errorf("status advises: %s", p.Action)
 	}
 	if out := runOnce(t, n, inPlace+" --yes"); !strings.Contains(out, "already filled") || !strings.Contains(out, "could not be read") {

@@ -150,8 +150,9 @@ func TestReplacingOneOfTwoNodesGivesUpOnlyNamedData(t *testing.T) {
 	n1.WaitInSync("kept", 1)
 
 	command := "node replace n2 --give-up solo," + deleted.UUID
-	for _, partial := range []string{"", " --give-up solo", " --give-up " + deleted.UUID} {
-		if out := refusal(t, n1, "node replace n2 --yes"+partial); !strings.Contains(out, "next: clusteradm "+command+"\n") {
+	// Without --give-up solo, that volume would stay down and wait for the node's data disk.
+	for partial, next := range map[string]string{"": "node replace n2 --give-up " + deleted.UUID, " --give-up solo": command} {
+		if out := refusal(t, n1, "node replace n2 --yes"+partial); !strings.Contains(out, "next: clusteradm "+next+"\n") {
 			t.Fatalf("with %q:\n%s", partial, out)
 		}
 	}

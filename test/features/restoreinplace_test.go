@@ -93,7 +93,7 @@ func TestRestoreInPlace(t *testing.T) {
 	s.tenant("volume resize k8s.db --size 8M") // this fills the quota
 	s.run(false, restore+"other --in-place", "belongs to another volume")
 	s.run(false, restore+"missing --in-place", "has the identity of its original")
-	s.run(false, restore+"k8s.db", "k8s.db --in-place")
+	s.run(false, restore+"k8s.db", "volume recover k8s.db --from r/")
 	s.refused(restore + "k8s.db --in-place")
 
 	for range 2 {
@@ -258,7 +258,7 @@ func TestRestoreInPlaceIsGuardedUntilItEnds(t *testing.T) {
 	id = s.start()
 	host := s.c.OpenLUN(s.iqn, 1)
 	s.resume()
-	if j := s.ended(id); j.State != api.TaskFailed || !strings.Contains(j.Why, "is logged in") || !strings.Contains(j.Next, restore) {
+	if j := s.ended(id); j.State != api.TaskFailed || !strings.Contains(j.Why, "is logged in") || !strings.Contains(j.Next, "volume recover db --from r/"+j.Backup) {
 		t.Fatalf("the job is %+v", j)
 	}
 	s.run(false, restore, "is logged in")

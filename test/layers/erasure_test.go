@@ -33,11 +33,10 @@ const (
 )
 
 var erasureRules = []erasureRule{
-	{pkg: storageMachine, names: "ReplicaRemove SnapshotRemove VolumePurge VolumeRemove LoadAbort",
+	{pkg: storageMachine, names: "DeletedReplicaRemove ReplicaRemove SnapshotRemove VolumePurge VolumeRemove LoadAbort",
 		allowed: map[string]string{"node/erasure/order.go": "the gate"}},
 	{pkg: storageMachine, names: "VolumeForce", allowed: map[string]string{
-		"node/feature/volumes": "an administrator confirms the promotion with the volume's name",
-		"node/feature/backup":  "every replica has reported, and the newest one is promoted (SAFETY §1.28)",
+		"node/feature/volumerecovery": "an administrator confirms it, or the replica is proven to be the newest (SAFETY §1.28)",
 	}},
 	{pkg: storageMachine, names: "RollbackStart",
 		allowed: map[string]string{"node/feature/snapshots": "a user requests it, and the undo snapshot keeps the data"}},

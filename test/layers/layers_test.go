@@ -17,7 +17,7 @@ const (
 	dataPath = leaves + "block target initiator multipath export isns "
 	cluster  = dataPath + "membership fence "
 	library  = cluster + "dlm gfs clvm service api hostdisk "
-	nodeBase = library + "node/erasure node/ipc node/kernelstate node/sharedlv "
+	nodeBase = library + "node/erasure node/ipc node/kernelstate node/recovery node/sharedlv "
 	nodeCore = nodeBase + "node/core "
 )
 
@@ -61,6 +61,7 @@ var mayImport = map[string]string{
 	"node/erasure":     library,
 	"node/ipc":         library,
 	"node/kernelstate": library,
+	"node/recovery":    library + "node/ipc",
 	"node/sharedlv":    library,
 	"node/core":        nodeBase,
 	"node/feature":     nodeCore,

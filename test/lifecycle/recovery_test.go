@@ -489,7 +489,7 @@ func (w *world) account(v *modelVolume, old *outdated) {
 	}
 	w.await(v, "is served again", func(r api.Volume) bool {
 		// After a forced quorum, the operator must confirm a replica that the cluster state does not list.
-		if _, node, advised := strings.Cut(r.Command, "force-promote "+r.Name+" --node "); advised && old != nil &&
+		if _, node, advised := strings.Cut(r.Command, "volume recover "+r.Name+" --from "); advised && old != nil &&
 			!slices.Contains(r.Replicas, node) {
 			w.logf("promoting %s on %s: %v", v.name, node, w.try("POST", v.path("force"), promotion(r, node), nil))
 		}

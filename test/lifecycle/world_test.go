@@ -304,7 +304,8 @@ func (w *world) obey(h *hand) {
 		}
 		if time.Since(since) > w.patience {
 			for _, c := range commands {
-				if strings.HasPrefix(c, "clusteradm volume adopt ") && strings.Contains(did.String(), "# clusteradm volume force-promote ") {
+				if strings.HasPrefix(c, "clusteradm volume recover ") && strings.Contains(c, " --as ") &&
+					strings.Contains(did.String(), "# clusteradm volume recover ") {
 					// Status also offers to discard the loser. The ledger then shows whether the winner has all data.
 					w.discardSetAside()
 					continue

@@ -25,7 +25,7 @@ func (w *world) backUpV(n *cluster.Node) (restore string) {
 		w.t.Fatal(err, backups)
 	}
 	w.eventually("the host writes", func() error { _, err := w.sector(n, "v", "damaged"); return err })
-	return "backup restore vault " + backups.Items[0].ID + " v --in-place"
+	return "volume recover v --from vault/" + backups.Items[0].ID
 }
 
 // expectRestored checks the data and the WWID of the only LUN.
@@ -129,19 +129,15 @@ func TestSurvivingReplicaComesBeforeABackup(t *testing.T) {
 	w.awaitInSync("n1", "n3")
 	w.powerOff(w.Nodes...)
 	w.powerOn(n1, n2)
-	w.eventually("n3 is fenced", func() error {
-		_, err := n1.Command(t.Context(), "clusteradm fence_manual n3 --yes-i-reset-it n3")
-		return err
-	})
 	w.eventually("status names the restore only as the last resort", func() error {
 		s, err := w.status()
 		p := cluster.Problem(s, api.ProblemBackupRestorable, "vault/v")
-		if p == nil || strings.Contains(p.Command, "restore") || !strings.Contains(p.Action, restore) {
+		if p == nil || strings.Contains(p.Command, restore) || !strings.Contains(p.Action, restore) {
 			return fmt.Errorf("the problem is %+v: %w", p, err)
 		}
 		return nil
 	})
-	w.must(n1, "volume force-promote v --node n1 --confirm v")
+	w.must(n1, "fence_manual n3 --yes-i-reset-it n3")
 	w.expectSector("v", "after the backup")
 	w.powerOn(n3)
 	w.awaitInSync("n3")

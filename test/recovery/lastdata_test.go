@@ -24,7 +24,7 @@ func TestOnlyReadableReplicaStays(t *testing.T) {
 	w.powerOn(w.Nodes...)
 	w.eventually("every node votes", w.allVote)
 
-	const promote = "volume force-promote v --node n3 --give-up n1"
+	const promote = "volume recover v --from n3 --give-up n1"
 	w.awaitRefusal(n2, "volume replica remove v n3 --yes", promote)
 	w.awaitRefusal(n3, "leave --force --yes", promote)
 	for _, name := range healthy {

@@ -41,8 +41,8 @@ func TestMovedReplicaIsPromotedOverAWaitingOne(t *testing.T) {
 		}
 		return nil
 	})
-	w.awaitSuggestion(n3, "volume force-promote v --node n2")
-	w.must(n3, "volume force-promote v --node n2 --confirm v")
+	w.awaitSuggestion(n3, "volume recover v --from n2")
+	w.must(n3, "volume recover v --from n2 --confirm v")
 	w.expectSector("v", "only on n2")
 	if err := w.replicasDiffer(); err != nil {
 		t.Error(err)

@@ -49,7 +49,7 @@ var actions = []string{
 	"clusteradm leave --force",
 	"clusteradm init NAME",
 	"clusteradm upgrade run",
-	"clusteradm init --restore",
+	"clusteradm cluster recover FILE",
 	"clusteradm volume replica add",
 	"clusteradm quorum two-node --arbiter",
 }
@@ -84,7 +84,7 @@ func (w *world) follow(n *cluster.Node, command string) {
 	case strings.HasPrefix(command, "clusteradm quorum two-node"):
 		w.newArbiter()
 		return
-	case strings.HasPrefix(command, "clusteradm init --restore"):
+	case strings.HasPrefix(command, "clusteradm cluster recover FILE"):
 		command = "clusteradm " + w.restoreCommand()
 	}
 	said, err := n.Type(w.t.Context(), command)

@@ -92,7 +92,7 @@ func TestSettingsSurviveARestoreAnAdoptionAndABackup(t *testing.T) {
 	w.checkConfigured(n, "old")
 	w.checkHeld(n, "old")
 
-	if out, err := w.run(n, "volume create new --size 4M"); err == nil || !strings.Contains(out, "volume adopt new") {
+	if out, err := w.run(n, "volume create new --size 4M"); err == nil || !strings.Contains(out, "volume recover new") {
 		t.Fatalf("an empty volume can take the name of a lost one: %s", out)
 	}
 	w.must(n, "volume adopt new --as found")

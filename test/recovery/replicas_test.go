@@ -203,9 +203,9 @@ func TestForcedQuorumDuringAMove(t *testing.T) {
 	w := newCluster(t, setup{nodes: 3})
 	n3 := w.Nodes[2]
 	w.forceAfterAMissedMove("volume replica add v n2", "volume handover v --to n2", "volume replica remove v n1 --yes")
-	w.awaitSuggestion(n3, "volume force-promote v --node n2")
+	w.awaitSuggestion(n3, "volume recover v --from n2")
 	w.awaitRefusal(n3, "volume replica remove v n2 --yes", "may have the newest data that remains")
-	w.must(n3, "volume force-promote v --node n2 --confirm v")
+	w.must(n3, "volume recover v --from n2 --confirm v")
 	w.rewrite("v")
 }
 
@@ -215,7 +215,7 @@ func TestForcedQuorumDuringAReplacement(t *testing.T) {
 	t.Parallel()
 	w := newCluster(t, setup{nodes: 3})
 	n1, n3 := w.Nodes[0], w.Nodes[2]
-	const promote = "volume force-promote v --node n2"
+	const promote = "volume recover v --from n2"
 	w.forceAfterAMissedMove("volume replica replace v n1 n2 --yes")
 	w.awaitSuggestion(n3, promote)
 	w.awaitRefusal(n3, "volume replica replace v n1 n3 --yes", "may have the newest data that remains")

@@ -61,7 +61,7 @@ func TestRestoreAfterAllRaftLogsAreLost(t *testing.T) {
 	w.Wait("status names the replicas that are missing", patience, func() (bool, string) {
 		s, err := n1.Status()
 		return err == nil && slices.ContainsFunc(s.Problems, func(p api.Problem) bool {
-			return p.Command == "clusteradm volume force-promote v --node n1" && p.Action != ""
+			return p.Command == "clusteradm volume recover v --from n1" && p.Action != ""
 		}), fmt.Sprint(err, cluster.JSON(s.Problems))
 	})
 

@@ -137,7 +137,7 @@ func (w *world) restoreAlone(options string) string {
 	w.lose(n, "raft")
 	n.Start()
 	// The node must not wait for peers that have never existed.
-	if s, err := n.Status(); err != nil || len(s.Problems) != 1 || s.Problems[0].Command != "clusteradm init --restore FILE" {
+	if s, err := n.Status(); err != nil || len(s.Problems) != 1 || s.Problems[0].Command != "clusteradm cluster recover FILE" {
 		w.t.Errorf("status does not suggest the restore: %v, %+v", err, s.Problems)
 	}
 	if l, err := api.Get[api.List[api.LostVolume]](w.t.Context(), n.API(), api.PathLost); err != nil || !l.Stale {

@@ -51,8 +51,8 @@ func (w *world) expectSector(volume, want string) {
 func (w *world) adoptAsKept(s api.LostVolume) {
 	w.t.Helper()
 	n := running(w.members)[0]
-	w.awaitSuggestion(n, "volume adopt "+s.UUID+" --as v-")
-	w.must(n, "volume adopt %s --as kept", s.UUID)
+	w.awaitSuggestion(n, "volume recover v --from "+s.UUID+" --as v-")
+	w.must(n, "volume recover v --from %s --as kept", s.UUID)
 	w.must(n, "lun create kept --target disks --lun 3")
 }
 

@@ -126,7 +126,7 @@ func splitBrain(t *testing.T, forcedStays, off bool) {
 			return err == nil && s.Health == api.HealthNoQuorum && len(s.Problems) > 0 &&
 					s.Problems[0].Code == api.ProblemClusterSplitBrain &&
 					strings.Contains(s.Problems[0].Cause, "the other partition is ("+other) &&
-					s.Problems[0].Command == "clusteradm cluster force-quorum", fmt.Sprint(err,
+					s.Problems[0].Command == "clusteradm cluster recover", fmt.Sprint(err,
 					cluster.JSON(s.Problems))
 		})
 		w.Wait("the storage of "+n.Name+" is closed", patience, func() (bool, string) {

@@ -41,7 +41,7 @@ func TestRestoreNextToLaterMembers(t *testing.T) {
 		t.Parallel()
 		w := grow(t)
 		w.restoreBlank()
-		w.stopped("cluster force-quorum", w.Nodes...)
+		w.stopped("cluster recover", w.Nodes...)
 	})
 	t.Run("with newer keys", func(t *testing.T) {
 		testproc.Tier(t, testproc.Soak)
@@ -160,7 +160,7 @@ func TestReplicaMovedBeforeAForcedQuorum(t *testing.T) {
 	w.rewrite("v")
 	w.forceOnN3()
 
-	const advice = "volume force-promote v --node n2"
+	const advice = "volume recover v --from n2"
 	if err := w.either("status names the replica on n2", func() bool { return suggests(n3, advice) }, w.twoSides); err != nil {
 		t.Fatal(err)
 	}

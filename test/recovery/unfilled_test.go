@@ -35,7 +35,7 @@ func (w *world) awaitRefusal(n *cluster.Node, command, text string) {
 func (w *world) expectUnfilledN1(n *cluster.Node) {
 	w.t.Helper()
 	w.awaitRefusal(n, promoteN1, "hosts would read zeros")
-	if out, _ := n.Command(w.t.Context(), "clusteradm status"); strings.Contains(out, "force-promote") {
+	if out, _ := n.Command(w.t.Context(), "clusteradm status"); strings.Contains(out, "--from ") {
 		w.t.Errorf("status advises the promotion of the empty replica:\n%s", out)
 	}
 }

@@ -384,6 +384,8 @@ export interface BackupSchedule {
   full_every?: number;
   /** Verify reads each new backup back before older backups are deleted. */
   verify?: boolean;
+  /** NoSave keeps the cluster's configuration and secrets out of the repository. It needs cluster format 5. */
+  no_save?: boolean;
   /** Rate limits the traffic with the repository, in bytes per second. 0 means no limit. */
   rate?: number;
 }
@@ -421,6 +423,8 @@ export interface BackupScheduleInput {
   full_every?: number;
   /** Verify reads each new backup back before older backups are deleted. */
   verify?: boolean;
+  /** NoSave keeps the cluster's configuration and secrets out of the repository. It needs cluster format 5. */
+  no_save?: boolean;
   /** Rate limits the traffic with the repository, in bytes per second. 0 means no limit. */
   rate?: number;
 }
@@ -2621,6 +2625,7 @@ export type ProblemCode =
   | "schedule.overdue"
   | "schedule.gap"
   | "replica.set-aside"
+  | "volume.unrecorded"
   | "node.storage-unmounted"
   | "cluster.recovery-unconfirmed"
   | "cluster.recovery-incomplete"
@@ -2829,6 +2834,47 @@ export interface ReceiverEdit {
   from?: string;
   to?: string[];
 }
+
+/** RecoverySource is a replica, a spare copy, a snapshot or a backup of a volume. */
+export interface RecoverySource {
+  /** From identifies the source among those of its volume. */
+  from: string;
+  volume: string;
+  /** Kind is "replica", "spare copy", "snapshot" or "backup". */
+  kind: string;
+  nodes?: string[];
+  /** Time is when the data was last written, as far as that is known. */
+  time?: string;
+  /** Origin explains why a spare copy is unused. */
+  origin?: string;
+  /** Lacks describes the data that the source is missing. */
+  lacks?: string;
+  /** Step continues the volume from this source. If it is empty, Obstacle has the reason. */
+  step?: RecoveryStep;
+  obstacle?: string;
+  /** CopyStep turns a spare copy into a volume of its own. It is empty if the source does not allow that. */
+  copy_step?: RecoveryStep;
+}
+
+/** RecoverySources lists the sources from which one volume can continue. */
+export interface RecoverySources {
+  api_version: string;
+  volume: string;
+  /** Items has the replicas first, and then the other sources, beginning with the newest. */
+  items: RecoverySource[] | null;
+  /** Warning names the nodes and the repositories that could not be read. */
+  warning?: string;
+}
+
+/** RecoveryStep names the operation that continues a volume from a source. */
+export type RecoveryStep =
+  | "promote"
+  | "choose"
+  | "undelete"
+  | "adopt"
+  | "exchange"
+  | "rollback"
+  | "restore";
 
 /**
  * RefusedLogin summarizes the failed logins of one initiator from one address to one target. Each
@@ -3263,6 +3309,7 @@ export interface ScheduleEdit {
   repository?: string;
   full_every?: number;
   verify?: boolean;
+  no_save?: boolean;
   rate?: number;
   parallel?: number;
   directory?: string;
@@ -4013,6 +4060,8 @@ export interface SiteRecover {
    * different moments.
    */
   newest?: boolean;
+  /** At leaves out the saves, backups and replicas that may be newer than this time. */
+  at?: string;
   /**
    * Plan is SiteRecovery.Plan of the plan that the user has accepted. If it is set, the recovery is
    * refused if the plan has changed.
@@ -4935,6 +4984,14 @@ export interface VolumeRates {
   provisioned: number | null;
 }
 
+/** VolumeRecover continues a volume from a spare copy. */
+export interface VolumeRecover {
+  /** From is the UUID of the spare copy. */
+  from?: string;
+  /** Force replaces the contents even if hosts or services use the volume. */
+  force?: boolean;
+}
+
 /** VolumeRename changes the name of a volume. Its UUID and SCSI identity stay the same. */
 export interface VolumeRename {
   to?: string;
@@ -5592,6 +5649,12 @@ export interface Routes {
   "GET /v1/receivers/{name}": { request: undefined; response: Receiver };
   /** returns when the receiver has accepted a test notification from the leader */
   "POST /v1/receivers/{name}/test": { request: undefined; response: Done };
+  /** lists the replicas that no live volume uses */
+  "GET /v1/recovery": { request: undefined; response: List<RecoverySource> };
+  /** gives a spare copy the identity of the volume, whose previous contents become a spare copy */
+  "POST /v1/recovery/{name}": { request: VolumeRecover; response: Done };
+  /** lists the replicas, spare copies, snapshots and backups of a volume, which may be deleted or unrecorded */
+  "GET /v1/recovery/{name}": { request: undefined; response: RecoverySources };
   /** lists the iSCSI logins that the responding storage nodes have refused within 24 hours, newest first */
   "GET /v1/refused-logins": { request: undefined; response: List<RefusedLogin> };
   "GET /v1/reservations": { request: undefined; response: List<Reservation> };
@@ -6010,6 +6073,9 @@ export const callers: Record<keyof Routes, Who> = {
   "DELETE /v1/receivers/{name}": "admins",
   "GET /v1/receivers/{name}": "readers",
   "POST /v1/receivers/{name}/test": "admins",
+  "GET /v1/recovery": "readers",
+  "POST /v1/recovery/{name}": "admins",
+  "GET /v1/recovery/{name}": "readers",
   "GET /v1/refused-logins": "readers",
   "GET /v1/reservations": "readers",
   "GET /v1/schedules": "readers",
@@ -6484,6 +6550,9 @@ export const ReservationsKeep = "keep";
 
 /** The values of RollbackOptions.Reservations. */
 export const ReservationsRevoke = "revoke";
+
+/** PathRecovery is the path of the sources from which volumes can be recovered. */
+export const PathRecovery = "/v1/recovery";
 
 /** PathRefusedLogins is the path of the iSCSI logins that failed recently. */
 export const PathRefusedLogins = "/v1/refused-logins";

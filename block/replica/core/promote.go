@@ -506,10 +506,10 @@ func (m *Member) role() (Role, string) {
 		}[tm.phase]
 	case m.health.blank && m.ages.rolledBack && m.record.InSync(m.opts.Node):
 		return Suspended, reasonRolledBack +
-			"; another in-sync replica must become the primary, or you can run clusteradm volume force-promote"
+			"; another in-sync replica must become the primary, or you can run clusteradm volume recover"
 	case m.health.blank && m.record.InSync(m.opts.Node):
 		return Suspended, "the replica is empty; another in-sync replica must become the primary, " +
-			"or you can run clusteradm volume force-promote"
+			"or you can run clusteradm volume recover"
 	case m.health.suspect && m.record.InSync(m.opts.Node):
 		return Suspended, "the replica may have lost unflushed writes in a power loss or a failed flush" +
 			m.waitingForSuffix()

@@ -77,7 +77,7 @@ func (t *tenant) attach(ctx context.Context, q *api.DiskAttach, key string) (*cs
 	var g api.DiskGrant
 	if err := t.Do(ctx, http.MethodPost, api.PathDisks, q, &g); err != nil {
 		if isNotFound(err) {
-			return nil, api.Errorf(api.CodeNotFound, "clusteradm volume list --deleted, or clusteradm volume adopt after a restore",
+			return nil, api.Errorf(api.CodeNotFound, "clusteradm volume list --deleted, or clusteradm volume recover after a restore",
 				"%v", err)
 		}
 		if api.AsError(err).Reason == api.ReasonAttached {

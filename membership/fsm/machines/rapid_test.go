@@ -120,7 +120,8 @@ func genVolumeChange(c *machines.Cluster, r *rand.Rand, vol *storage.NewVolume, 
 		storage.VolumeRebuild{UUID: id, Facts: storage.ReplicaFacts{Size: 16 << 20, Label: &storage.LabelState{
 			Revision: r.Uint64N(100), Settings: storage.Settings{Reserved: true, SnapshotQuota: 4096}, Attached: r.Uint64N(100)}}},
 		storage.LossSettle{UUID: id, Epoch: first.Config.Epoch, Initiators: []string{req}},
-	}[r.IntN(12)]
+		storage.RecordsOutdated{Stored: replica.Config{UUID: id, Epoch: first.Config.Epoch + r.Uint64N(2), Primary: first.Config.Primary}, Now: now},
+	}[r.IntN(13)]
 }
 
 // genAddress draws a change of a floating address.

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/blockhouse-san/blockhouse/internal/clusterformat"
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 )
 
@@ -149,6 +150,8 @@ type Leave struct {
 // never reused. Value: nil.
 type Remove struct {
 	Node string `json:"node"`
+	// KeepReplicas removes the node although volumes list it. Since clusterformat.Recovery.
+	KeepReplicas bool `json:"keep_replicas,omitempty"`
 }
 
 // SetRoles replaces the roles. Value: Record.
@@ -176,7 +179,6 @@ func (TokenCreate) FSMKind() (fsm.ID, uint16, uint32)   { return fsm.Members, ki
 func (TokenRevoke) FSMKind() (fsm.ID, uint16, uint32)   { return fsm.Members, kindTokenRevoke, 1 }
 func (Evict) FSMKind() (fsm.ID, uint16, uint32)         { return fsm.Members, kindEvict, 1 }
 func (Leave) FSMKind() (fsm.ID, uint16, uint32)         { return fsm.Members, kindLeave, 1 }
-func (Remove) FSMKind() (fsm.ID, uint16, uint32)        { return fsm.Members, kindRemove, 1 }
 func (SetRoles) FSMKind() (fsm.ID, uint16, uint32)      { return fsm.Members, kindSetRoles, 1 }
 func (ReportFormat) FSMKind() (fsm.ID, uint16, uint32)  { return fsm.Members, kindReportFormat, 1 }
 func (PortalAdd) FSMKind() (fsm.ID, uint16, uint32)     { return fsm.Members, kindPortalAdd, 1 }
@@ -211,6 +213,14 @@ func (c SetAddresses) FSMKind() (fsm.ID, uint16, uint32) {
 	return fsm.Members, kindSetAddresses, 1
 }
 
+// FSMKind implements fsm.Command.
+func (c Remove) FSMKind() (fsm.ID, uint16, uint32) {
+	if c.KeepReplicas {
+		return fsm.Members, kindRemove, 2
+	}
+	return fsm.Members, kindRemove, 1
+}
+
 // Kinds implements fsm.Machine.
 func (*Machine) Kinds() []fsm.Kind {
 	row := func(n uint16, name string, mk func() any, touches ...fsm.ID) fsm.Kind {
@@ -227,7 +237,8 @@ func (*Machine) Kinds() []fsm.Kind {
 			New: func() any { return new(Admit) }, Touches: []fsm.ID{fsm.Fence}},
 		row(kindEvict, "evict", func() any { return new(Evict) }, fsm.Fence, fsm.Lockspace),
 		row(kindLeave, "leave", func() any { return new(Leave) }),
-		row(kindRemove, "remove", func() any { return new(Remove) }, fsm.Service),
+		{Number: kindRemove, Name: "remove", Since: 1, MaxVersion: 2, Later: []uint32{clusterformat.Recovery},
+			New: func() any { return new(Remove) }, Touches: []fsm.ID{fsm.Service}},
 		row(kindSetRoles, "set-roles", func() any { return new(SetRoles) }),
 		{Number: kindSetAddresses, Name: "set-addresses", Since: 1, MaxVersion: 2, Later: []uint32{FormatWithAlt},
 			New: func() any { return new(SetAddresses) }},

@@ -582,7 +582,11 @@ func (m *Machine) remove(index uint64, c *Remove) (any, error) {
 			Why:  fmt.Sprintf("fence attempts against the node are still running (%d)", attempts),
 			Next: "run clusteradm fence list"}
 	}
-	if err := m.checkUnused(op, c.Node, fsm.NodeGoes); err != nil {
+	step := fsm.NodeGoes
+	if c.KeepReplicas {
+		step = fsm.NodeIsReplaced
+	}
+	if err := m.checkUnused(op, c.Node, step); err != nil {
 		return nil, err
 	}
 	t := &Tombstone{Incarnation: r.Incarnation, Index: r.Index, Removed: index}

@@ -14,10 +14,15 @@ type VolumeAdopt struct {
 	Request string    `json:"request"`
 	Volume  NewVolume `json:"volume"`
 	Epoch   uint64    `json:"epoch"`
+	// Protected keeps host tokens that name no volumes from attaching the volume. Since clusterformat.Recovery.
+	Protected bool `json:"protected,omitempty"`
 }
 
 // FSMKind implements fsm.Command.
 func (c VolumeAdopt) FSMKind() (fsm.ID, uint16, uint32) {
+	if c.Protected {
+		return fsm.Storage, kindVolumeAdopt, 4
+	}
 	if c.Volume.version() >= 4 {
 		return fsm.Storage, kindVolumeAdopt, 3
 	}
@@ -54,6 +59,9 @@ func (m *Machine) volumeAdopt(index uint64, c *VolumeAdopt) (any, error) {
 		v = m.put(index, c.Request, &c.Volume)
 		v.Config.Epoch = c.Epoch
 		v.resume(addEpochs)
+		if c.Protected {
+			v.SourceAccess = SourceProtected
+		}
 	}
 	return v.Clone(), nil
 }

@@ -86,6 +86,8 @@ const (
 	kindOverAllowance
 	kindVolumeReplace
 	kindLossSettle
+	kindRecordsOutdated
+	kindDeletedReplicaRemove
 )
 
 // NewVolume describes a volume to be created. Config.Epoch is 1 and Config.Others is empty.
@@ -386,7 +388,7 @@ func (*Machine) Kinds() []fsm.Kind {
 		{Number: kindVolumePurge, Name: "volume-purge", Since: FormatWithDeleted, MaxVersion: 1,
 			New: func() any { return new(VolumePurge) }, Touches: []fsm.ID{fsm.PR}},
 		{Number: kindVolumeAdopt, Name: "volume-adopt",
-			Since: FormatWithAges, MaxVersion: 3, Later: []uint32{FormatWithTenants, FormatWithReserve},
+			Since: FormatWithAges, MaxVersion: 4, Later: []uint32{FormatWithTenants, FormatWithReserve, clusterformat.Recovery},
 			New: func() any { return new(VolumeAdopt) }, Touches: []fsm.ID{fsm.PR}},
 		{Number: kindVolumeLimit, Name: "volume-limit", Since: FormatWithLimits, MaxVersion: 1,
 			New: func() any { return new(VolumeLimit) }},
@@ -400,6 +402,10 @@ func (*Machine) Kinds() []fsm.Kind {
 			New: func() any { return new(VolumeReserve) }},
 		{Number: kindLossSettle, Name: "loss-settle", Since: FormatWithWriteLoss, MaxVersion: 1,
 			New: func() any { return new(LossSettle) }},
+		{Number: kindRecordsOutdated, Name: "records-outdated", Since: clusterformat.Recovery, MaxVersion: 1,
+			New: func() any { return new(RecordsOutdated) }},
+		{Number: kindDeletedReplicaRemove, Name: "deleted-replica-remove", Since: clusterformat.Recovery, MaxVersion: 1,
+			New: func() any { return new(DeletedReplicaRemove) }},
 		settingsKind[VolumeSet](kindVolumeSet, "volume-set"),
 		{Number: kindOverAllowance, Name: "over-allowance-set", Since: FormatWithAllowance, MaxVersion: 1,
 			New: func() any { return new(OverAllowanceSet) }},
@@ -417,8 +423,8 @@ func (*Machine) Kinds() []fsm.Kind {
 		snapshotKind[RollbackEnd](kindRollbackEnd, "rollback-end"),
 		{Number: kindLoadChange, Name: "load-change", Since: FormatWithSnapshots, MaxVersion: 2,
 			Later: []uint32{FormatWithReplace}, New: func() any { return new(LoadChange) }},
-		handingOver(fsm.Kind{Number: kindVolumeReplace, Name: "volume-replace", Since: FormatWithReplace, MaxVersion: 1,
-			New: func() any { return new(VolumeReplace) }}),
+		handingOver(fsm.Kind{Number: kindVolumeReplace, Name: "volume-replace", Since: FormatWithReplace, MaxVersion: 2,
+			Later: []uint32{clusterformat.Recovery}, New: func() any { return new(VolumeReplace) }}),
 		snapshotKind[CloneFilled](kindCloneFilled, "clone-filled"),
 		snapshotKind[SnapshotConfirm](kindSnapshotConfirm, "snapshot-confirm"),
 		{Number: kindSnapshotHold, Name: "snapshot-hold", Since: FormatWithHolds, MaxVersion: 1,

@@ -9,6 +9,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/block/replica"
 	"github.com/blockhouse-san/blockhouse/internal/advice"
+	"github.com/blockhouse-san/blockhouse/internal/clusterformat"
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 )
 
@@ -175,7 +176,7 @@ const opUndelete = "undelete volume"
 
 func nameTakenSinceDeletion(c *VolumeUndelete) error {
 	return &fsm.Error{Kind: fsm.KindExists, Op: opUndelete, Object: c.Name, Why: "another volume now has this name",
-		Next: "run " + advice.Run("volume undelete %s --as NAME", c.UUID)}
+		Next: "run " + advice.Run("volume recover %s --from %s --as NAME", c.Name, c.UUID)}
 }
 
 func (m *Machine) volumeUndelete(index uint64, c *VolumeUndelete) (any, error) {
@@ -194,7 +195,7 @@ func (m *Machine) volumeUndelete(index uint64, c *VolumeUndelete) (any, error) {
 	switch {
 	case old == nil:
 		return nil, notDeleted(op, c.UUID)
-	case old.Kept.Left != "":
+	case old.Kept.Left != "" && (m.format() < clusterformat.Recovery || !m.members.IsStorage(old.Kept.Left)):
 		return nil, &fsm.Error{Kind: fsm.KindRefused, Op: op, Object: old.Name,
 			Why: "the only in-sync replica was on " + old.Kept.Left + ", which has left the cluster"}
 	}
@@ -274,15 +275,55 @@ func (m *Machine) dropNodeFromDeleted(index uint64, node string) {
 			v.Kept.Left = node
 			continue
 		}
-		n := v.Config.Clone()
-		n.ISR = slices.DeleteFunc(n.ISR, func(s string) bool { return s == node })
-		n.Others = slices.DeleteFunc(n.Others, func(o replica.Other) bool { return o.Node == node })
-		if n.Primary == node {
-			n.Primary, n.Incarnation = n.ISR[0], ""
-		}
-		if in, ok := m.members.(formats); ok && in.Format() >= formatWithShortDeleted {
+		if m.format() >= formatWithShortDeleted {
 			m.replicaRemoved(&v, node)
 		}
-		v.without(index, fmt.Sprintf("left@%d", index), node, n)
+		v.dropDeletedReplica(index, node)
 	}
+}
+
+// dropDeletedReplica removes a replica of a deleted volume, which must have another in-sync replica.
+func (v *Volume) dropDeletedReplica(index uint64, node string) {
+	n := v.Config.Clone()
+	n.ISR = slices.DeleteFunc(n.ISR, func(s string) bool { return s == node })
+	n.Others = slices.DeleteFunc(n.Others, func(o replica.Other) bool { return o.Node == node })
+	if n.Primary == node {
+		n.Primary, n.Incarnation = n.ISR[0], ""
+	}
+	v.without(index, fmt.Sprintf("left@%d", index), node, n)
+}
+
+// DeletedReplicaRemove makes one node erase its replica of a deleted volume, which can still be undeleted from its
+// other replicas. Index must equal Kept.Index. Value: nil.
+type DeletedReplicaRemove struct {
+	UUID  string `json:"uuid"`
+	Index uint64 `json:"index"`
+	Node  string `json:"node"`
+}
+
+// FSMKind implements fsm.Command.
+func (DeletedReplicaRemove) FSMKind() (fsm.ID, uint16, uint32) {
+	return fsm.Storage, kindDeletedReplicaRemove, 1
+}
+
+// SurvivesWithout reports whether the volume has a replica on node, and another replica that certainly has all data.
+func (v *Volume) SurvivesWithout(node string) bool {
+	return v.isMember(node) && !v.Unproven() && !v.Config.RolledBack() &&
+		slices.ContainsFunc(v.Config.ISR, func(n string) bool { return n != node && !v.IsFilling(n) })
+}
+
+func (c *DeletedReplicaRemove) apply(m *Machine, index uint64) (any, error) {
+	const op = "erase a replica of deleted volume"
+	old := m.s.Deleted[c.UUID]
+	switch {
+	case old == nil:
+		return nil, notDeleted(op, c.UUID)
+	case old.Kept.Index != c.Index || !old.SurvivesWithout(c.Node):
+		return nil, &fsm.Error{Kind: fsm.KindConflict, Op: op, Object: old.Name, Why: "the volume has changed in the meantime"}
+	}
+	v := old.Clone()
+	v.Short++
+	v.dropDeletedReplica(index, c.Node)
+	m.s.Deleted[c.UUID] = &v
+	return nil, nil
 }

@@ -240,3 +240,22 @@ func TestResumeKeepsDeletedVolumes(t *testing.T) {
 		t.Errorf("it is served without a look at its copies: %+v", v)
 	}
 }
+
+func TestADeletedVolumeKeepsItsLastInSyncReplica(t *testing.T) {
+	t.Parallel()
+	l := newLab(t)
+	v := l.deleted()
+	last := len(v.Config.ISR) - 1
+	if last == 0 {
+		t.Fatal("the volume needs several in-sync replicas")
+	}
+	for i, node := range v.Config.ISR {
+		if err := l.do(DeletedReplicaRemove{UUID: volID, Index: v.Kept.Index, Node: node}); (err != nil) != (i == last) {
+			t.Errorf("erase the replica on %s: %v", node, err)
+		}
+	}
+	l.must(VolumeUndelete{Request: "u", UUID: volID, Name: v.Name})
+	if got := l.vol().Config.ISR; !slices.Equal(got, v.Config.ISR[last:]) {
+		t.Errorf("the undeleted volume is in sync on %v", got)
+	}
+}

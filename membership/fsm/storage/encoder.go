@@ -21,7 +21,7 @@ type encoded[T any] struct {
 }
 
 // Encoded is a State as JSON, without the retired LUNs, the paths of hosts, and the deleted volumes
-// that need no snapshot.
+// that need neither a snapshot nor an erasure.
 type Encoded struct {
 	Volumes map[string]json.RawMessage // by uuid
 	Targets map[string]json.RawMessage // by IQN
@@ -37,7 +37,7 @@ func (e *Encoder) Encode(s *State) (out Encoded, err error) {
 		return out, fmt.Errorf("encode target %w", err)
 	}
 	rest := *s
-	rest.Volumes, rest.Targets, rest.Deleted, rest.RetiredLUNs, rest.Paths = nil, nil, deletedClones(s), nil, nil
+	rest.Volumes, rest.Targets, rest.Deleted, rest.RetiredLUNs, rest.Paths = nil, nil, deletedForWorkers(s), nil, nil
 	if out.Rest, err = json.Marshal(&rest); err != nil {
 		return out, fmt.Errorf("encode the storage state: %w", err)
 	}
@@ -72,11 +72,11 @@ func (e *encoded[T]) next(records map[string]*T) (map[string]json.RawMessage, er
 	return raw, nil
 }
 
-// deletedClones returns the deleted volumes whose origins the workers must keep.
-func deletedClones(s *State) map[string]*Volume {
+// deletedForWorkers returns the deleted volumes whose origins the workers must keep, or of which they must erase a replica.
+func deletedForWorkers(s *State) map[string]*Volume {
 	out := map[string]*Volume{}
 	for id, v := range s.Deleted {
-		if v.Origin != nil && v.Kept.NeedsOrigin {
+		if v.Origin != nil && v.Kept.NeedsOrigin || len(v.Dropped) > 0 {
 			out[id] = v
 		}
 	}

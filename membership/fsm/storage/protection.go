@@ -69,7 +69,7 @@ func (m *Machine) checkInheritedProtection(c *DiskAttach, v *Volume) error {
 		return nil
 	}
 	return refuseAttach(v, fsm.ReasonAttached,
-		"it was created from a backup or from a protected volume, so the host's token must name it",
+		"it was created from a backup, from replica files or from a protected volume, so the host's token must name it",
 		"run "+advice.Run("host set %s --volume %s", c.Host, v.Name)+
 			" on a node, with a further --volume for each other volume of the host")
 }

@@ -47,10 +47,18 @@ type VolumeReplace struct {
 	Kept Replacement `json:"kept"`
 	// Force allows the replacement of a volume that is in use. Its hosts lose the disk.
 	Force bool `json:"force,omitempty"`
+	// Spare means that Kept.By is a complete volume without users, instead of a filled one. It begins a load, which
+	// must be finished like that of a restore. Since clusterformat.Recovery.
+	Spare bool `json:"spare,omitempty"`
 }
 
 // FSMKind implements fsm.Command.
-func (VolumeReplace) FSMKind() (fsm.ID, uint16, uint32) { return fsm.Storage, kindVolumeReplace, 1 }
+func (c VolumeReplace) FSMKind() (fsm.ID, uint16, uint32) {
+	if c.Spare {
+		return fsm.Storage, kindVolumeReplace, 2
+	}
+	return fsm.Storage, kindVolumeReplace, 1
+}
 
 // Validate implements fsm.Validator.
 func (c *VolumeReplace) Validate() error {
@@ -164,6 +172,10 @@ func (c *VolumeReplace) apply(m *Machine, index uint64) (any, error) {
 		return nil, noSuchVolume(opReplace, c.Kept.By)
 	case v.Identity.UUID == c.Identity.UUID:
 		return v.Clone(), nil
+	case c.Spare:
+		if err := m.checkSpare(v, c.Old); err != nil {
+			return nil, err
+		}
 	case !v.AwaitsIdentity():
 		return nil, &fsm.Error{Kind: fsm.KindRefused, Op: opReplace, Object: c.Name,
 			Why:  "volume " + v.Name + " is not waiting to replace it, so its contents are in doubt",
@@ -180,6 +192,10 @@ func (c *VolumeReplace) apply(m *Machine, index uint64) (any, error) {
 	}
 	v = m.s.renewVolume(v)
 	v.Request = c.Request
+	if c.Spare {
+		v.Loading, v.Replaced = &Loading{Kind: LoadRestore, State: LoadFilled, Source: "a spare copy"}, nil
+		v.Short = max(0, old.IntendedReplicas()-len(v.Config.Members()))
+	}
 	if old != nil {
 		m.inheritFromOriginal(index, v, old)
 	} else {
@@ -187,6 +203,18 @@ func (c *VolumeReplace) apply(m *Machine, index uint64) (any, error) {
 	}
 	m.handOver(index, c.Old, c.Kept)
 	return v.Clone(), nil
+}
+
+// checkSpare returns an error unless the volume v may take the place of the volume with the UUID old.
+func (m *Machine) checkSpare(v *Volume, old string) error {
+	switch {
+	case m.s.Volumes[old] == nil:
+		return noSuchVolume(opReplace, old)
+	case v.State != Ready || v.Unproven() || v.IsView() || v.Rollback != nil:
+		return &fsm.Error{Kind: fsm.KindRefused, Op: opReplace, Object: m.s.Volumes[old].Name,
+			Why: "the spare copy " + v.Name + " is not ready", Next: "run " + advice.Run("volume show %s", v.Name)}
+	}
+	return first(v.CheckNotHidden(opReplace), v.checkLoaded(opReplace), m.Uses(v.Config.UUID).Permit(OpDelete, v.Name))
 }
 
 func (v *Volume) setIdentity(index uint64, name, owner string, id Identity) {

@@ -36,12 +36,16 @@ func (m *Machine) ResumeAbove(raise func(epoch uint64) uint64) {
 		}
 	}
 
-	// A volume that was deleted at the time of the backup may have been undeleted since, so it no
-	// longer expires. Only an operator can have it erased.
 	for _, v := range m.s.Deleted {
-		v.resume(raise)
-		v.State, v.Kept.Until = Deleted, time.Time{}
+		v.resumeDeleted(raise)
 	}
+}
+
+// resumeDeleted is resume for a deleted volume. It may have been undeleted since, so it no longer expires. Only an
+// operator can have it erased.
+func (v *Volume) resumeDeleted(raise func(uint64) uint64) {
+	v.resume(raise)
+	v.State, v.Kept.Until = Deleted, time.Time{}
 }
 
 func (v *Volume) resume(raise func(uint64) uint64) {

@@ -1,96 +1,14 @@
 package backup
 
 import (
-	"fmt"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 	"testing"
 
 	"github.com/blockhouse-san/blockhouse/block/replica/core"
 	"github.com/blockhouse-san/blockhouse/block/replica/meta"
-	"github.com/blockhouse-san/blockhouse/internal/mutation"
-	"github.com/blockhouse-san/blockhouse/internal/testproc"
 )
-
-func replicaOf(epoch uint64, primary string, isr ...string) Replica {
-	return Replica{Config: core.Config{UUID: "u", Epoch: epoch, Primary: primary, ISR: isr, Size: int64(epoch)}, Age: 10}
-}
-
-func TestChoose(t *testing.T) {
-	t.Parallel()
-	all := []string{"n1", "n2", "n3"}
-	with := func(c Replica, change func(*Replica)) Replica {
-		change(&c)
-		return c
-	}
-	for name, c := range map[string]struct {
-		seen  map[string]Replica
-		node  string
-		waits string
-		best  string
-	}{
-		"all were in sync": {map[string]Replica{"n1": replicaOf(5, "n2", all...), "n2": replicaOf(5, "n2", all...),
-			"n3": replicaOf(5, "n2", all...)}, "n2", "", "n2"},
-		// The other replicas may have continued without it.
-		"one is there": {map[string]Replica{"n1": replicaOf(5, "n1", all...)}, "", "n2,n3", "n1"},
-		// The metadata on disk is newer than the saved record.
-		"n1 fell behind since": {map[string]Replica{"n1": replicaOf(5, "n1", all...), "n2": replicaOf(6, "n2", "n2")},
-			"n2", "", "n2"},
-		"who fell behind knows who did not": {map[string]Replica{"n1": replicaOf(6, "n2", "n2", "n3")}, "",
-			"n2,n3", ""},
-		"nobody":      {nil, "", "n1,n2,n3", ""},
-		"a lost disk": {map[string]Replica{"n1": replicaOf(5, "n1", "n1", "n2"), "n2": {Error: "gone"}}, "", "n2", "n1"},
-		"put back to an older state": {map[string]Replica{"n1": replicaOf(5, "n1", "n1", "n2"),
-			"n2": with(replicaOf(5, "n1", "n1", "n2"), func(c *Replica) {
-				c.Ages = map[string]uint64{"n1": 11}
-			})}, "", "n1", "n2"},
-		"one lost its power": {map[string]Replica{
-			"n1": with(replicaOf(5, "n1", "n1", "n2"), func(c *Replica) { c.Suspect, c.Commit.N = true, 9 }),
-			"n2": replicaOf(5, "n1", "n1", "n2")}, "n2", "", "n2"},
-		"all lost their power": {map[string]Replica{
-			"n1": with(replicaOf(5, "n1", "n1", "n2"), func(c *Replica) { c.Suspect, c.Commit.N = true, 8 }),
-			"n2": with(replicaOf(5, "n1", "n1", "n2"), func(c *Replica) { c.Suspect, c.Commit.N = true, 9 })}, "n2", "", "n2"},
-		"a copy that the record does not know": {map[string]Replica{"n1": replicaOf(5, "n1", "n1"),
-			"n4": replicaOf(7, "n4", "n4")},
-			"n4", "", "n4"},
-		"a copy of a discarded history": {map[string]Replica{"n1": replicaOf(5, "n1", "n1"),
-			"n4": with(replicaOf(7, "n4", "n4"), func(c *Replica) { c.Error = errDiscarded })}, "n1", "", "n1"},
-		"the only member is of a discarded history": {map[string]Replica{"n2": {Error: "gone"}, "n3": {Error: "gone"},
-			"n1": with(replicaOf(7, "n1", "n1"), func(c *Replica) { c.Error = errDiscarded })}, "", "n1,n2,n3", "n1"},
-		"a copy of a discarded history is seen first": {map[string]Replica{
-			"n4": with(replicaOf(7, "n4", "n4"), func(c *Replica) { c.Error = errDiscarded })}, "", "n1,n2,n3", ""},
-		"a copy of a discarded history is the only one": {map[string]Replica{"n1": {Error: "gone"}, "n2": {Error: "gone"},
-			"n3": {Error: "gone"},
-			"n4": with(replicaOf(7, "n4", "n4"), func(c *Replica) { c.Error = errDiscarded })}, "", "n1,n2,n3", "n4"},
-	} {
-		v := Choose(all, c.seen)
-		var waits []string
-		for n := range v.Waits {
-			waits = append(waits, n)
-		}
-		slices.Sort(waits)
-		if v.Node != c.node || v.Best != c.best || strings.Join(waits, ",") != c.waits {
-			t.Errorf("%s: %+v", name, v)
-		}
-	}
-}
-
-// TestMutation checks that, without the rule, the first replica seen is served however old it is.
-func TestMutation(t *testing.T) {
-	t.Parallel()
-	if os.Getenv(testproc.MutationEnv) != "" {
-		if v := Choose([]string{"n1", "n2"}, map[string]Replica{"n1": replicaOf(5, "n1", "n1", "n2")}); v.Node != "" {
-			fmt.Println("MISSED", v.Node, "is served, and n2 may be newer")
-		}
-		return
-	}
-	out, err := testproc.Mutated(t)(string(mutation.RestoredHearsCopies), "^TestMutation$")
-	if err != nil || !strings.Contains(string(out), "n2 may be newer") {
-		t.Fatalf("%s is off and nobody notices: %v\n%s", mutation.RestoredHearsCopies, err, out)
-	}
-}
 
 func TestReadReplicas(t *testing.T) {
 	t.Parallel()

@@ -10,12 +10,18 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/internal/volumekey"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
+	"github.com/blockhouse-san/blockhouse/node/recovery"
 )
 
 // Stray is a replica of a volume that is not in the cluster state.
 type Stray struct {
-	Replica
+	recovery.Metadata
 	Label storage.Label `json:"label"` // zero if the replica has no label
+}
+
+// HasData reports whether the replica is readable, and is neither a view of a snapshot nor partly loaded.
+func (s Stray) HasData() bool {
+	return s.Error == "" && s.Label.Loading == "" && (s.Label.Source == nil || !s.Label.Source.ReadOnly)
 }
 
 // Strays returns the replicas in dir, the volume directory of a node, that belong to no known
@@ -33,8 +39,8 @@ func Strays(dir, boot string, known func(id string) bool) (map[string]Stray, err
 		}
 		s := Stray{Label: readLabel(dir, id)}
 		s.Label.Encrypted = s.Label.Encrypted || volumekey.File{Dir: dir, Volume: id}.Encrypted()
-		if s.Replica, err = readReplica(dir, boot, id, s.Label.Store == ""); err != nil {
-			s.Replica = Replica{Error: err.Error()}
+		if s.Metadata, err = readReplica(dir, boot, id, s.Label.Store == ""); err != nil {
+			s.Metadata = recovery.Metadata{Error: err.Error()}
 		}
 		out[id] = s
 	}

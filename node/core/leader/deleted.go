@@ -8,7 +8,10 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/block/file"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
+	"github.com/blockhouse-san/blockhouse/internal/clusterformat"
 	"github.com/blockhouse-san/blockhouse/internal/env"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
@@ -51,11 +54,12 @@ func (ld *Leader) eraseDeleted(ctx context.Context, k *purgePlanner) {
 			rooms[n] = l.Room
 		}
 	}
-	k.gate = ld.ErasureGate()
+	k.gate, k.singleReplicas = ld.ErasureGate(), ld.Format() >= clusterformat.Recovery
 	for _, e := range k.next(ld.Clock.Now(), wall, deleted, rooms) {
 		switch _, err := erasure.Perform(ctx, ld.Host, ld.ErasureGate, e.order); {
 		case err == nil:
-			ld.Log.Info("deleted volume erased", zap.String("volume", e.name), zap.String("why", e.why))
+			ld.Log.Info("deleted volume erased", zap.String("volume", e.name), zap.String("why", e.why),
+				zap.String("only_on", e.node))
 		case ctx.Err() == nil && !erasure.IsWithheld(err):
 			ld.Log.Warn("cannot erase a deleted volume", zap.String("volume", e.name), zap.Error(err))
 		}
@@ -101,19 +105,23 @@ type purge struct {
 	deletion
 	order     erasure.Order
 	name, why string
+	// node is set if only the replica on that node is erased.
+	node string
 }
 
 func purgeOf(basis erasure.Basis, v *storage.Volume, why string) purge {
-	return purge{deletionOf(v), erasure.Purge(basis, v, why), v.Name, why}
+	return purge{deletionOf(v), erasure.Purge(basis, v, why), v.Name, why, ""}
 }
 
 // purgePlanner decides when deleted volumes are purged. It has no side effects. Each leadership
 // term starts with a new purgePlanner.
 type purgePlanner struct {
 	// gate is set before each round. A volume whose expiry it withholds can still be purged for space.
-	gate    erasure.Gate
-	due     map[deletion]env.Boot // when each retention period expires
-	freedAt map[string]env.Boot   // when space was last freed, by node
+	gate erasure.Gate
+	// singleReplicas is set if a node can erase its replica of a deleted volume alone.
+	singleReplicas bool
+	due            map[deletion]env.Boot // when each retention period expires
+	freedAt        map[string]env.Boot   // when space was last freed, by node
 	// expiredEarly holds the volumes that had expired, or nearly expired, when they were first
 	// seen.
 	expiredEarly map[deletion]bool
@@ -180,21 +188,21 @@ func (k *purgePlanner) next(
 func (k *purgePlanner) freeSpace(
 	now env.Boot, node string, r lease.DiskSpace, deleted []storage.Volume, going []purge,
 ) (out []purge) {
-	free, least := r.Volumes.Free+pendingErasure(r, deleted), spaceReserve(r.Volumes.Size)
+	free, least := r.Volumes.Free+pendingErasure(node, r, deleted), spaceReserve(r.Volumes.Size)
 	if r.Volumes.Size == 0 || free >= least || k.freedAt[node] != 0 && now.Sub(k.freedAt[node]) < spaceReportDelay {
 		return nil
 	}
 	for _, v := range deleted {
 		id := deletionOf(&v)
 		takes := r.Deleted[id.uuid]
-		if takes == 0 || free >= 2*least {
+		if takes == 0 || free >= 2*least || v.Dropped[node] != 0 {
 			continue
 		}
-		if goes := slices.ContainsFunc(going, func(e purge) bool { return e.deletion == id }); !goes {
+		if goes := slices.ContainsFunc(going, func(e purge) bool { return e.deletion == id && e.node == "" }); !goes {
 			if v.Kept.Until.IsZero() {
 				continue // only an operator purges this volume
 			}
-			out = append(out, purgeOf(erasure.LastResort, &v, node+" is low on free space"))
+			out = append(out, k.forSpace(&v, node, going))
 		}
 		free += takes
 		k.freedAt[node] = now
@@ -202,12 +210,45 @@ func (k *purgePlanner) freeSpace(
 	return out
 }
 
+// forSpace returns the erasure that frees the space of the deleted volume v on node. It takes the whole volume only if
+// the replicas that remain after the erasures in going would not have all of its data.
+func (k *purgePlanner) forSpace(v *storage.Volume, node string, going []purge) purge {
+	left := v.Clone()
+	left.Config.ISR = slices.DeleteFunc(left.Config.ISR, func(n string) bool {
+		return slices.ContainsFunc(going, func(e purge) bool { return e.deletion == deletionOf(v) && e.node == n })
+	})
+	e := purgeOf(erasure.LastResort, v, node+" is low on free space")
+	if k.singleReplicas && left.SurvivesWithout(node) {
+		e.node, e.order = node, erasure.DeletedReplica(v, node, e.why)
+	}
+	return e
+}
+
+// IsLowOnSpace reports whether a node with this disk erases its replicas of deleted volumes early.
+func IsLowOnSpace(r lease.DiskSpace) bool {
+	return r.Volumes.Size > 0 && r.Volumes.Free < spaceReserve(r.Volumes.Size)
+}
+
+// RefuseReservation returns an error if the reservation of further bytes on a node would make it erase a deleted volume
+// early, which only an administrator may order.
+func RefuseReservation(s *storage.State, node string, r lease.DiskSpace, bytes int64) error {
+	r.Volumes.Free -= bytes
+	for _, v := range s.ListDeleted() {
+		if bytes > 0 && IsLowOnSpace(r) && slices.Contains(v.Config.Members(), node) && !v.Kept.Until.IsZero() {
+			return api.Errorf(api.CodeRefused, "reserve less, or let an administrator run "+advice.Run("volume delete --now %s", v.Config.UUID),
+				"cannot reserve %s on %s: less than %s would stay free, so the node would erase the deleted volume %s early",
+				status.Bytes(bytes), node, status.Bytes(spaceReserve(r.Volumes.Size)), v.Name)
+		}
+	}
+	return nil
+}
+
 // pendingErasure returns how many bytes a node has yet to free from volumes that were purged
 // earlier. The node or its disk may be too busy to free them. Purging more volumes would then
 // destroy them without freeing any space.
-func pendingErasure(r lease.DiskSpace, deleted []storage.Volume) (n int64) {
+func pendingErasure(node string, r lease.DiskSpace, deleted []storage.Volume) (n int64) {
 	for id, takes := range r.Deleted {
-		if !slices.ContainsFunc(deleted, func(v storage.Volume) bool { return v.Config.UUID == id }) {
+		if !slices.ContainsFunc(deleted, func(v storage.Volume) bool { return v.Config.UUID == id && v.Dropped[node] == 0 }) {
 			n += takes
 		}
 	}

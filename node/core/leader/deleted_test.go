@@ -154,3 +154,21 @@ func TestRetention(t *testing.T) {
 		t.Errorf("not wanted: %+v", k)
 	}
 }
+
+func TestAReservationDoesNotEraseADeletedVolume(t *testing.T) {
+	t.Parallel()
+	const gib = 1 << 30
+	v := deletedVolume("a", 1, time.Hour)
+	v.Config.ISR = []string{"n1"}
+	s := &storage.State{Deleted: map[string]*storage.Volume{"a": &v}}
+	room := lease.DiskSpace{Volumes: api.Space{Size: 100 * gib, Free: 50 * gib}} // the node has not measured the volume yet
+	for _, c := range []struct {
+		node    string
+		bytes   int64
+		refused bool
+	}{{"n1", 40 * gib, false}, {"n1", 45 * gib, true}, {"n2", 45 * gib, false}} {
+		if err := RefuseReservation(s, c.node, room, c.bytes); (err != nil) != c.refused {
+			t.Errorf("%+v: %v", c, err)
+		}
+	}
+}

@@ -367,8 +367,8 @@ func (c *Cluster) LeftBehind(node string) (moves []api.Move) {
 		m := replicaMove(v, node)
 		m.State, m.Reason = api.MoveSkipped, "the volume is deleted, so its replica stays on "+node
 		if len(othersInSync(v, node)) == 0 {
-			m.Reason += "; no other node has its data, so if you still need it, run " + advice.Run("volume undelete %s",
-				m.UUID) + " before you remove the node"
+			m.Reason += "; no other node has its data, so if you still need it, run " +
+				advice.Run("volume recover %s --from %s", m.UUID, m.UUID) + " before you remove the node"
 		}
 		moves = append(moves, m)
 	}

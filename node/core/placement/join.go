@@ -118,3 +118,17 @@ func FailoverWarning(st *storage.State, uuid string) string {
 	}
 	return ""
 }
+
+// RefuseReplacement returns an error if the floating address of a target could not reach v in place of the volume with
+// the UUID old.
+func RefuseReplacement(s *storage.State, old string, v *storage.Volume) error {
+	for _, l := range s.LUNsOf(old) {
+		// The original may have lost its nodes, and then only the other volumes of the target matter.
+		others := s.Clone()
+		delete(others.Targets[l.Target].LUNs, l.Number)
+		if err := RefuseLUN(&status.View{Storage: others}, l.Target, v); err != nil {
+			return err
+		}
+	}
+	return nil
+}

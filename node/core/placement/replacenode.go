@@ -8,6 +8,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/internal/advice"
+	"github.com/blockhouse-san/blockhouse/internal/clusterformat"
 	"github.com/blockhouse-san/blockhouse/internal/mutation"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
@@ -28,8 +29,9 @@ type NodeReplacement struct {
 // Detachment is the step that makes one volume independent of the lost node.
 type Detachment struct {
 	Volume *storage.Volume
-	// Delete is set if the volume is lost with the node. Otherwise only the node's replica is removed.
-	Delete bool
+	// Delete is set if the operator gives the volume up. Keep is set if it stays down and keeps the node's replica in its
+	// record, because the node's data disk may return. Otherwise only that replica is removed.
+	Delete, Keep bool
 
 	losses   []dataLoss
 	obstacle error
@@ -120,6 +122,14 @@ func (r NodeReplacement) detachment(v *storage.Volume, pins storage.Pins) Detach
 	_, undecided := r.View.Restored[c.UUID]
 	served := provenInSync(v, c.Primary, r.View.Leases)
 	mayFailOver := v.State != storage.Ready || v.Reaches() || !status.AllFenced(r.View, c)
+	if r.shouldKeep(v) {
+		d.Keep = true
+		if w := r.View.Storage.Workers[r.Node]; w == nil || w.Incarnation != "" { // no other source could be chosen later
+			d.obstacle = api.Errorf(api.CodeRefused, storage.NextReset(r.Node),
+				"replace node %s: volume %s depends on the node, which is not confirmed to be off", r.Node, v.Name)
+		}
+		return d
+	}
 	if v.State == storage.Ready && !undecided && c.Primary != r.Node && (served || !c.InSync(r.Node)) {
 		d.losses, d.unsettled = r.lossesWithReplica(v, pins, served), !served && mayFailOver
 		return d
@@ -144,13 +154,20 @@ func (r NodeReplacement) detachment(v *storage.Volume, pins storage.Pins) Detach
 	return d
 }
 
+// shouldKeep reports whether no other replica can serve v, and the operator has given up none of its data (SAFETY §11.8).
+func (r NodeReplacement) shouldKeep(v *storage.Volume) bool {
+	a := r.View.Assess(v)
+	_, continues := a.AfterPowerCut()
+	return r.View.Format >= clusterformat.Recovery && v.State == storage.Ready && !v.Reaches() && !v.OnSharedStore() && !continues &&
+		a.MayHaveData(r.Node) && (v.Unproven() || !slices.ContainsFunc(a.States().Able, func(n string) bool { return n != r.Node })) &&
+		!slices.Contains(r.GiveUp, v.Name) && !slices.Contains(r.GiveUp, v.Name+"/"+r.Node)
+}
+
 // lossesWithReplica returns the data of v that may exist only in the replica on the lost node.
 func (r NodeReplacement) lossesWithReplica(v *storage.Volume, pins storage.Pins, served bool) (out []dataLoss) {
 	// A user has ordered the removal, so only the gate's doubts about the volume's data apply.
-	gate := status.ErasureGate(r.View)
-	gate.Pause, gate.ClocksDisagree, gate.Incomplete = nil, false, false
 	doubt := ""
-	if w := gate.Check(erasure.Replica(erasure.Automatic, v, r.Node, "", "")); w != nil {
+	if w := status.ErasureGate(r.View).Doubt(erasure.Replica(erasure.Requested, v, r.Node, "", "")); w != nil {
 		doubt, _, _ = strings.Cut(w.Cause, ";")
 	} else if !served {
 		doubt = "no other replica serves the volume"

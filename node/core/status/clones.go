@@ -90,8 +90,7 @@ func OnlineHolders(p *View, volume string, s *storage.Snapshot) []string {
 // got from its source. The other in-sync replicas are then still copying a snapshot that no online node has.
 // It uses only p.Storage and p.Leases.
 func HasLastSourceData(p *View, v *storage.Volume, node string) bool {
-	return IsSourceOffline(p, v) && !v.IsFilling(node) && p.mayHaveData(v, node) &&
-		!slices.ContainsFunc(v.Config.ISR, func(n string) bool { return n != node && !v.IsFilling(n) })
+	return IsSourceOffline(p, v) && p.Assess(v).HasLastCloneData(node)
 }
 
 // IsSourceOffline reports whether v is a clone that is still copying a snapshot that no online node has. It
@@ -154,7 +153,7 @@ func unavailableSource(p *View, v *storage.Volume) *api.Problem {
 	case !v.IsView() && !slices.ContainsFunc(v.Filling, failing):
 		return nil
 	case p.Storage.Volumes[v.Origin.Volume] == nil:
-		problem.Cause, problem.Command = "the source volume is not in the cluster state", "clusteradm volume adopt"
+		problem.Cause, problem.Command = "the source volume is not in the cluster state", "clusteradm volume recover"
 		problem.Action = "adopt the source volume; if it is not listed, delete volume " + v.Name
 	case s == nil:
 		problem.Cause, problem.Command = "no replica has the snapshot any longer", advice.Run("volume show %s", v.Name)

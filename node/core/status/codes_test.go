@@ -11,8 +11,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/fencing"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
-	"github.com/blockhouse-san/blockhouse/node/core/backup"
 	"github.com/blockhouse-san/blockhouse/node/core/lease"
+	"github.com/blockhouse-san/blockhouse/node/recovery"
 )
 
 // TestNodeProblemCodes checks the code and the command for each state of a node.
@@ -109,11 +109,11 @@ func TestVoterProblemCodes(t *testing.T) {
 // TestVolumeProblemCodes checks the states of a volume with one replica, on node a.
 func TestVolumeProblemCodes(t *testing.T) {
 	t.Parallel()
-	const force = "clusteradm volume force-promote v1 --node b"
-	restored := func(v backup.Verdict) func(*View) {
-		return func(p *View) { p.Restored = map[string]backup.Verdict{"u": v} }
+	const force = "clusteradm volume recover v1 --from b"
+	restored := func(v recovery.Verdict) func(*View) {
+		return func(p *View) { p.Restored = map[string]recovery.Verdict{"u": v} }
 	}
-	waitsForA := backup.Verdict{Best: "b", Waits: map[string]string{}}
+	waitsForA := recovery.Verdict{Best: "b", Waits: map[string]string{}}
 	waitsForA.WaitFor([]string{"a"})
 	for name, c := range map[string]struct {
 		change func(p *View)
@@ -130,7 +130,7 @@ func TestVolumeProblemCodes(t *testing.T) {
 		"fenced": {func(p *View) { p.Members.Members["a"].Status = members.Fenced; delete(p.Leases, "a") },
 			faulted(api.ProblemVolumeDown, "v1", "")},
 		"restored, a node is down": {restored(waitsForA), faulted(api.ProblemVolumeRollbackPending, "v1", force)},
-		"restored, unrecorded replica": {restored(backup.Verdict{Best: "b", Unrecorded: true}),
+		"restored, unrecorded replica": {restored(recovery.Verdict{Best: "b", Unrecorded: true}),
 			faulted(api.ProblemVolumeRollbackPending, "v1", force)},
 	} {
 		p := viewWithReplicas(replica.Config{Primary: "a", ISR: []string{"a"}},

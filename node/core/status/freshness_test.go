@@ -62,12 +62,12 @@ func TestNewerReplicas(t *testing.T) {
 		"left last":                     {gone, map[string]replica.State{"a": {}, "b": {}}, "b", "[x]", "[]"},
 	} {
 		p := viewWithReplicas(c.cfg, c.reports)
-		rec := &p.Storage.Volumes["u"].Config
-		all, heard := NewerReplicas(&p, rec, c.node)
+		a := p.Assess(p.Storage.Volumes["u"])
+		all, heard := a.Newer(c.node)
 		if fmt.Sprint(all) != c.all || fmt.Sprint(heard) != c.heard {
 			t.Errorf("%s: newer than that on %s are %v, of which run %v; want %s, %s", name, c.node, all, heard, c.all, c.heard)
 		}
-		err := RefuseOlder(&p, "v1", rec, c.node, nil)
+		err := a.MayPromote(c.node, nil)
 		if c.reports[c.node].Failed {
 			checkRefusal(t, name, err, "clusteradm volume status v1")
 			continue
@@ -76,7 +76,7 @@ func TestNewerReplicas(t *testing.T) {
 			t.Errorf("%s: %v", name, err)
 		}
 		if err != nil {
-			next := "clusteradm volume force-promote v1 --node " + heard[0]
+			next := "clusteradm volume recover v1 --from " + heard[0]
 			if c.reports[heard[0]].Failed {
 				next = "clusteradm volume status v1"
 			}
@@ -85,14 +85,14 @@ func TestNewerReplicas(t *testing.T) {
 				t.Errorf("%s: the refusal does not name the flag: %v", name, err)
 			}
 		}
-		if err := RefuseOlder(&p, "v1", rec, c.node, heard); err != nil {
+		if err := a.MayPromote(c.node, heard); err != nil {
 			t.Errorf("%s: the newer ones are given up by name: %v", name, err)
 		}
 	}
 
 	p := viewWithReplicas(two, map[string]replica.State{"a": fails, "b": lost})
 	p.Storage.Workers["a"] = &storage.Worker{} // its node has been stopped since
-	if all, heard := NewerReplicas(&p, &p.Storage.Volumes["u"].Config, "b"); fmt.Sprint(all, heard) != "[a] []" {
+	if all, heard := p.Assess(p.Storage.Volumes["u"]).Newer("b"); fmt.Sprint(all, heard) != "[a] []" {
 		t.Errorf("a was stopped: newer are %v, of which run %v", all, heard)
 	}
 }
@@ -103,8 +103,8 @@ func TestUnreportedReplicaIsNotDiscarded(t *testing.T) {
 	t.Parallel()
 	p := viewWithReplicas(replica.Config{Epoch: 9, Primary: "a", ISR: []string{"a", "b", "c", "d"}},
 		map[string]replica.State{"a": {Suspect: true}, "b": {Suspect: true}, "c": {}})
-	c := &p.Storage.Volumes["u"].Config
-	refused := func(givenUp ...string) bool { return RefuseUnreported(&p, "v1", c, "a", givenUp) != nil }
+	a := p.Assess(p.Storage.Volumes["u"])
+	refused := func(givenUp ...string) bool { return a.MayContinue("a", givenUp) != nil }
 	if refused() {
 		t.Error("refused although c has reported and d is down")
 	}
@@ -113,9 +113,9 @@ func TestUnreportedReplicaIsNotDiscarded(t *testing.T) {
 		l.Volumes = reports
 		p.Leases["c"] = l
 		if !refused() || !refused("b") || refused("c") {
-			t.Errorf("%s: %v", what, RefuseUnreported(&p, "v1", c, "a", nil))
+			t.Errorf("%s: %v", what, a.MayContinue("a", nil))
 		}
-		checkRefusal(t, what, RefuseUnreported(&p, "v1", c, "a", nil), "clusteradm volume status v1")
+		checkRefusal(t, what, a.MayContinue("a", nil), "clusteradm volume status v1")
 	}
 	if p.failToOpen("c"); refused() {
 		t.Error("refused although c has reported that it cannot open its replica")
@@ -137,7 +137,7 @@ func TestStatusOfAFailingNewestReplica(t *testing.T) {
 		vs := Volumes(p)
 		x := checkVolumeProblem(t, "primary "+primary, p, faulted(api.ProblemVolumeSuspended, "v1",
 			"clusteradm volume status v1"))
-		if !strings.Contains(x.Action, "force-promote v1 --node b --give-up a") {
+		if !strings.Contains(x.Action, "recover v1 --from b --give-up a") {
 			t.Errorf("the primary is %s: %+v", primary, x)
 		}
 		for _, m := range vs[0].Members {
@@ -161,10 +161,10 @@ func TestAdviceNamesTheSecondBestReplica(t *testing.T) {
 	p := viewWithReplicas(replica.Config{Epoch: 9, Primary: "a", ISR: []string{"a", "b", "c"}},
 		map[string]replica.State{"a": {Failed: true, Why: "a write to its backing store failed"}, "b": at(7), "c": at(9)})
 	x := checkVolumeProblem(t, "", p, faulted(api.ProblemVolumeSuspended, "v1", "clusteradm volume status v1"))
-	if !strings.Contains(x.Action, "force-promote v1 --node c --give-up a") {
+	if !strings.Contains(x.Action, "recover v1 --from c --give-up a") {
 		t.Errorf("%+v", x)
 	}
-	if err := RefuseOlder(&p, "v1", &p.Storage.Volumes["u"].Config, "c", []string{"a"}); err != nil {
+	if err := p.Assess(p.Storage.Volumes["u"]).MayPromote("c", []string{"a"}); err != nil {
 		t.Errorf("the command that status suggests is refused: %v", err)
 	}
 }
@@ -209,9 +209,9 @@ func TestUnfilledReplicaIsNotAdvised(t *testing.T) {
 			p := viewWithReplicas(c, map[string]replica.State{"a": {Blank: true}})
 			p.Leases["a"].Volumes[0].Unfilled = unfilled
 			v := p.Storage.Volumes["u"]
-			text := fmt.Sprint(SuspendedAdvice(&p, &v.Config, "v1")) + fmt.Sprint(LostNodeAdvice(&p, v, "b")) +
+			text := fmt.Sprint(SuspendedAdvice(&p, v)) + fmt.Sprint(LostNodeAdvice(&p, v, "b")) +
 				lastResortAdvice(&p, v)
-			err := RefuseUnfilled(&p, "v1", &v.Config, "a")
+			err := p.Assess(v).MayContinue("a", nil)
 			if strings.Contains(text, "force-promote") == unfilled || (err != nil) != unfilled {
 				t.Errorf("in sync: %v, unfilled: %v: advice %q, refusal %v", c.ISR, unfilled, text, err)
 			}
@@ -247,7 +247,7 @@ func TestIsSuperseded(t *testing.T) {
 		p := viewWithReplicas(config, c.reports)
 		v := p.Storage.Volumes["u"]
 		v.Forced = &storage.Forced{Epoch: 2}
-		if got := IsSuperseded(&p, v, c.node); got != c.want {
+		if got := p.Assess(v).IsSuperseded(c.node); got != c.want {
 			t.Errorf("%s: the replica on %s is superseded: %v, want %v", name, c.node, got, c.want)
 		}
 	}

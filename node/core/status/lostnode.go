@@ -9,24 +9,25 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
+	"github.com/blockhouse-san/blockhouse/node/recovery"
 )
 
 // LostNodeAdvice returns the next step, as a description and a command, for a volume that is not served
 // without a permanently lost node. Every step that loses data asks for confirmation. It returns empty
 // strings if no other node has data of the volume, so that the volume can only be deleted.
 func LostNodeAdvice(p *View, v *storage.Volume, node string) (action, command string) {
-	c := &v.Config
+	c, a := &v.Config, p.Assess(v)
 	show := advice.Run("volume status %s", v.Name)
 	if waits, restored := p.Restored[c.UUID]; restored && waits.Best != "" && waits.Best != node {
 		return "force-promote the replica of " + v.Name + " on " + waits.Best + ", which may be missing writes",
-			forcePromoteCommand(v.Name, waits.Best)
+			recovery.Command(v.Name, waits.Best)
 	}
 	if w := p.Storage.Workers[node]; v.OnSharedStore() && (w == nil || w.Incarnation != "") {
 		return "confirm that " + node + " is powered off, because it could still write to " + v.Store,
 			advice.Run("fence_manual %s", node)
 	}
-	inSync := slices.DeleteFunc(slices.Clone(c.ISR), func(n string) bool { return n == node || !p.wasComplete(c, n) })
-	switch other := bestRunningReplica(p, c); {
+	inSync := slices.DeleteFunc(slices.Clone(c.ISR), func(n string) bool { return n == node || !a.WasComplete(n) })
+	switch other := a.Best(); {
 	case v.State == storage.Removing:
 		return "wait until the volume has been removed", show
 	case v.State == storage.Creating:
@@ -38,7 +39,7 @@ func LostNodeAdvice(p *View, v *storage.Volume, node string) (action, command st
 		return "bring " + strings.Join(inSync, " or ") + " back online, because its replica has all the data" +
 			cmp.Or(lastResortAdvice(p, v), ", or delete the volume, starting with "+deleteVolumeCommand(p, v)), show
 	case other == "":
-		outdated := anotherWithData(p, c, node)
+		outdated := anotherWithData(a, c, node)
 		if outdated != "" && AllFenced(p, c) {
 			return "bring " + outdated + " back online for its outdated replica of " + v.Name + ", or replace that node first " +
 				"if it is permanently lost too", advice.Run("node replace %s", outdated)
@@ -53,9 +54,9 @@ func LostNodeAdvice(p *View, v *storage.Volume, node string) (action, command st
 		return action, command
 	case !c.InSync(other) && slices.Equal(c.ISR, []string{node}):
 		return "force-promote the replica of " + v.Name + " on " + other + ", which is missing writes",
-			forcePromoteCommand(v.Name, other)
+			recovery.Command(v.Name, other)
 	}
-	if action, command = SuspendedAdvice(p, c, v.Name); action == "" {
+	if action, command = SuspendedAdvice(p, v); action == "" {
 		return "wait until another replica has taken over", show
 	}
 	return action, command
@@ -70,9 +71,9 @@ func AllFenced(p *View, c *replica.Config) bool {
 }
 
 // anotherWithData returns a node other than the given one that has, or once had, a complete replica, or "".
-func anotherWithData(p *View, c *replica.Config, node string) string {
+func anotherWithData(a recovery.Assessment, c *replica.Config, node string) string {
 	for _, n := range c.Members() {
-		if n != node && p.wasComplete(c, n) {
+		if n != node && a.WasComplete(n) {
 			return n
 		}
 	}
@@ -82,11 +83,12 @@ func anotherWithData(p *View, c *replica.Config, node string) string {
 // unrecordedDataAdvice returns the advice for a replica that may have the data of v, although the record does
 // not list it or lists it as new. It returns empty strings if there is no such replica.
 func unrecordedDataAdvice(p *View, v *storage.Volume) (action, command string) {
-	c, found, away := &v.Config, p.nodeWithUnlisted(v.Config.UUID), ""
+	c, found, away := &v.Config, p.NodeWithUnlisted(v.Config.UUID), ""
+	a := p.Assess(v)
 	for _, o := range c.Others {
-		switch h := p.replicaData(c, o.Node); {
-		case p.wasComplete(c, o.Node) || !p.mayHaveData(v, o.Node):
-		case !h.reported || h.diskFailing:
+		switch h := a.Data(o.Node); {
+		case a.WasComplete(o.Node) || !a.MayHaveData(o.Node):
+		case !h.Reported || h.DiskFailing:
 			away = cmp.Or(away, o.Node)
 		case c.RolledBack(): // otherwise the node has compared the replica, and has set it aside if it was newer
 			found = cmp.Or(found, o.Node)
@@ -96,7 +98,7 @@ func unrecordedDataAdvice(p *View, v *storage.Volume) (action, command string) {
 	case found != "":
 		return "force-promote the replica on " + found + ", which may be incomplete but may also have been completed " +
 				"in the discarded history",
-			forcePromoteCommand(v.Name, found)
+			recovery.Command(v.Name, found)
 	case away != "":
 		return "bring the replica on " + away + " back online for the data that it may still have, or replace that node first " +
 			"if it is permanently lost too", advice.Run("node replace %s", away)
@@ -106,7 +108,7 @@ func unrecordedDataAdvice(p *View, v *storage.Volume) (action, command string) {
 
 // OthersThatMayHaveData returns the nodes other than the given one whose replicas may have data of v.
 func OthersThatMayHaveData(p *View, v *storage.Volume, node string) []string {
-	return slices.DeleteFunc(v.Config.Members(), func(n string) bool { return n == node || !p.mayHaveData(v, n) })
+	return slices.DeleteFunc(v.Config.Members(), func(n string) bool { return n == node || !p.Assess(v).MayHaveData(n) })
 }
 
 func deleteVolumeCommand(p *View, v *storage.Volume) string {
@@ -119,6 +121,5 @@ func deleteVolumeCommand(p *View, v *storage.Volume) string {
 // permanentLossAdvice returns the last part of the advice for a volume whose data exists only on a
 // node that is down.
 func permanentLossAdvice(node string) string {
-	return "; if the node is permanently lost, run " + advice.Run("node replace %s", node) +
-		", which asks before it deletes the volume"
+	return "; if the node is permanently lost or was reinstalled, run " + advice.Run("node replace %s", node)
 }

@@ -12,15 +12,15 @@ import (
 	"github.com/blockhouse-san/blockhouse/block/replica/core"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
-	"github.com/blockhouse-san/blockhouse/node/core/backup"
 	"github.com/blockhouse-san/blockhouse/node/core/lease"
 	"github.com/blockhouse-san/blockhouse/node/ipc"
+	"github.com/blockhouse-san/blockhouse/node/recovery"
 )
 
 // The advice for removing node x gives a volume up only if no other node may have its data.
 func TestLostNodeAdvice(t *testing.T) {
 	t.Parallel()
-	const show, force, giveUp = "status v1", "force-promote v1 --node a", ""
+	const show, force, giveUp = "status v1", "recover v1 --from a", ""
 	runs := map[string]replica.State{"a": {}}
 	alone := replica.Config{Primary: "x", ISR: []string{"x"}}
 	with := func(state string) replica.Config {
@@ -48,7 +48,7 @@ func TestLostNodeAdvice(t *testing.T) {
 			v.State = c.state
 		}
 		if c.restored != "" {
-			p.Restored = map[string]backup.Verdict{"u": {Best: c.restored}}
+			p.Restored = map[string]recovery.Verdict{"u": {Best: c.restored}}
 		}
 		action, command := LostNodeAdvice(&p, v, "x")
 		if strings.TrimPrefix(command, "clusteradm volume ") != c.want {
@@ -63,7 +63,7 @@ func TestLostNodeAdvice(t *testing.T) {
 // The record lists the replica on a as new, or not at all, although that replica may have the only data.
 func TestUnrecordedDataIsNotGivenUp(t *testing.T) {
 	t.Parallel()
-	const force, bringBack = "clusteradm volume force-promote v1 --node a", "clusteradm node replace a"
+	const force, bringBack = "clusteradm volume recover v1 --from a", "clusteradm node replace a"
 	forcedQuorum := func(_ *View, v *storage.Volume) { v.Config.Lineage = core.RollbackLineage(7) }
 	promotion := func(_ *View, v *storage.Volume) { v.Forced = &storage.Forced{Epoch: 3} }
 	for name, c := range map[string]struct {

@@ -60,7 +60,7 @@ func noQuorumProblems(p View, s *api.Status) (out problems) {
 	}
 	others := slices.DeleteFunc(slices.Clone(q.Voters), func(v string) bool { return v == p.Node })
 	x.Action = "start clusterd on the other voters (" + strings.Join(others, ", ") + ") or repair the network between them"
-	x.Action += "; only if a majority of the voters is permanently lost, see clusteradm cluster force-quorum --help"
+	x.Action += "; only if a majority of the voters is permanently lost, see clusteradm cluster recover --help"
 	if p.Tried != "" {
 		x.Cause += "; " + p.Tried
 		x.Action += "; if the address of a voter has changed, set the new address"
@@ -85,7 +85,7 @@ func noQuorumProblems(p View, s *api.Status) (out problems) {
 // the voters. If another member has the log, it is replicated automatically. If no node has it, the
 // cluster never holds another election.
 func missingLogAdvice(p View) (cause, action, command string) {
-	const restore = "clusteradm init --restore FILE"
+	const restore = "clusteradm cluster recover FILE"
 	cause = p.Node + " has no Raft log: the node is new, data_dir/raft was lost, " +
 		"or the log was moved to data_dir/raft-aside after a forced quorum or a restore"
 	if p.Keys.Stranger != "" {
@@ -98,10 +98,10 @@ func missingLogAdvice(p View) (cause, action, command string) {
 		cause += "; " + p.Tried
 	}
 	return cause, "start the other nodes; a node that has the Raft log replicates it as soon as it has quorum. " +
-		"If that node cannot reach quorum, run clusteradm cluster force-quorum on it. " +
+		"If that node cannot reach quorum, run clusteradm cluster recover on it. " +
 		"If no node has the Raft log, restore a backup from clusteradm cluster save. " +
 		"If there is no backup, on every node stop clusterd, move everything except the volumes out of data_dir, " +
-		"and start clusterd; then run clusteradm init NAME, and clusteradm volume adopt for each volume. " +
+		"and start clusterd; then run clusteradm init NAME, and clusteradm volume recover for each volume. " +
 		"For encrypted volumes, run clusteradm volume key import with the node.json that you have moved", restore
 }
 

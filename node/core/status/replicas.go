@@ -79,7 +79,7 @@ func fillReplicas(p View, v *storage.Volume, a *api.Volume) {
 		a.Members = append(a.Members, x)
 	}
 	// The preferred node takes over if it can, and otherwise the first in-sync replica that can.
-	if heirs := p.failoverCandidates(c); slices.Contains(heirs, c.Preferred) {
+	if heirs := p.failoverCandidates(v); slices.Contains(heirs, c.Preferred) {
 		a.Next = c.Preferred
 	} else if len(heirs) > 0 {
 		a.Next = heirs[0]
@@ -87,8 +87,8 @@ func fillReplicas(p View, v *storage.Volume, a *api.Volume) {
 }
 
 // failoverCandidates returns the nodes that could take a volume over from its primary.
-func (p *View) failoverCandidates(c *replica.Config) []string {
-	return slices.DeleteFunc(ReplicaStatesOf(p, c).Able, func(n string) bool { return n == c.Primary })
+func (p *View) failoverCandidates(v *storage.Volume) []string {
+	return slices.DeleteFunc(p.Assess(v).States().Able, func(n string) bool { return n == v.Config.Primary })
 }
 
 // repaired returns how many blocks of a node's replica were repaired from other replicas. It counts
@@ -123,7 +123,7 @@ func Compared(v replica.Verify) *api.Scrub {
 // failoverHealth returns the health and its cause for a volume whose primary cannot serve it. It
 // returns empty strings if no other in-sync replica is on a running node.
 func failoverHealth(p View, v *storage.Volume, why string) (api.Health, string) {
-	x, next := ReplicaStatesOf(&p, &v.Config), p.failoverCandidates(&v.Config)
+	x, next := p.Assess(v).States(), p.failoverCandidates(v)
 	if len(next)+len(x.Waiting)+len(x.Unopened) == 0 {
 		return "", ""
 	}

@@ -137,7 +137,7 @@ func TestAdviceAfterAPowerCut(t *testing.T) {
 	p := viewWithReplicas(replica.Config{Epoch: 3, Primary: "n1", ISR: []string{"n1", "n2"}},
 		map[string]replica.State{"n2": {Role: core.Standby}})
 	p.Storage.Workers["n1"] = &storage.Worker{Incarnation: "w"}
-	const force = "clusteradm volume force-promote v1 --node n2"
+	const force = "clusteradm volume recover v1 --from n2"
 	checkVolumeProblem(t, "n2 takes over", p, faulted(api.ProblemVolumeFailingOver, "v1", "clusteradm volume status v1"))
 	p.Leases["n2"].Volumes[0].Replica.Role, p.Leases["n2"].Volumes[0].Replica.Why = core.Suspended, "power was lost"
 	x := checkVolumeProblem(t, "n1 may be alive", p, faulted(api.ProblemVolumeSuspended, "v1", "clusteradm fence_manual n1"))
@@ -146,6 +146,25 @@ func TestAdviceAfterAPowerCut(t *testing.T) {
 	}
 	p.Storage.Workers["n1"].Incarnation = ""
 	checkVolumeProblem(t, "n1 is known to be dead", p, faulted(api.ProblemVolumeSuspended, "v1", force))
+}
+
+// A replica that has only lost its power needs no promotion, but a revocation of the other node is not enough.
+func TestAPowerCutNeedsOnlyAConfirmedReset(t *testing.T) {
+	t.Parallel()
+	p := viewWithReplicas(replica.Config{Epoch: 3, Primary: "n1", ISR: []string{"n1", "n2"}},
+		map[string]replica.State{"n2": {Role: core.Suspended, Suspect: true, Why: "power was lost"}})
+	for _, c := range []struct {
+		name   string
+		worker storage.Worker
+		want   string
+	}{
+		{"n1 may be alive", storage.Worker{Incarnation: "w"}, "clusteradm fence_manual n1"},
+		{"n1 is revoked", storage.Worker{}, "clusteradm fence_manual n1"},
+		{"n1 is off", storage.Worker{Control: storage.ControlOfResetNode}, "clusteradm volume status v1"},
+	} {
+		p.Storage.Workers["n1"] = &c.worker
+		checkVolumeProblem(t, c.name, p, faulted(api.ProblemVolumeSuspended, "v1", c.want))
+	}
 }
 
 // A replica that was rolled back has started alone. Status names the replica that it waits for, and
@@ -160,7 +179,7 @@ func TestStatusOfARolledBackReplica(t *testing.T) {
 			Workers: map[string]*storage.Worker{"n2": {Incarnation: "w"}}},
 		Leases: map[string]lease.Seen{"n1": {Left: time.Second, Renewed: true, Renewal: lease.Renewal{Volumes: []ipc.VolumeReport{
 			{UUID: "u", State: "opening", Replica: &replica.State{Role: core.Suspended, Why: "its disk was rolled back"}}}}}}}
-	const force = "clusteradm volume force-promote v1 --node n1"
+	const force = "clusteradm volume recover v1 --from n1"
 	x := checkVolumeProblem(t, "n2 may be alive", p, faulted(api.ProblemVolumeSuspended, "v1", "clusteradm fence_manual n2"))
 	if !strings.Contains(x.Action, force) {
 		t.Errorf("the action does not name the second command: %+v", x)
@@ -183,7 +202,7 @@ func TestStatusOfAPrimaryThatWaits(t *testing.T) {
 		p.Leases[n] = lease.Seen{Left: time.Second, Renewed: true, Renewal: lease.Renewal{Volumes: []ipc.VolumeReport{
 			{UUID: "u", State: "opening", Replica: &replica.State{Role: core.Suspended, Why: "power was lost"}}}}}
 	}
-	for _, want := range []string{"clusteradm fence_manual n3", "clusteradm volume force-promote v1 --node n1"} {
+	for _, want := range []string{"clusteradm fence_manual n3", "clusteradm volume recover v1 --from n1"} {
 		checkVolumeProblem(t, want, p, faulted(api.ProblemVolumeSuspended, "v1", want))
 		p.Storage.Workers["n3"].Incarnation = "" // the operator has confirmed that n3 is off
 	}
@@ -196,7 +215,7 @@ func TestStatusOfSuspendedReplicas(t *testing.T) {
 	v := &storage.Volume{Name: "v1", State: storage.Ready,
 		Config: replica.Config{UUID: "u", Size: 1, Epoch: 3, Primary: "n1", ISR: []string{"n1", "n2"}}}
 	for suspect, want := range map[bool]string{true: "clusteradm volume status v1",
-		false: "clusteradm volume force-promote v1 --node n1"} {
+		false: "clusteradm volume recover v1 --from n1"} {
 		p := View{Members: &members.State{Members: map[string]*members.Record{}}, Leases: map[string]lease.Seen{},
 			Storage: &storage.State{Volumes: map[string]*storage.Volume{"u": v}}}
 		for _, n := range v.Config.ISR {

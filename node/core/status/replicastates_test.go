@@ -31,7 +31,7 @@ func TestReplicaStates(t *testing.T) {
 		"new":    seen(time.Second, core.Suspended),
 		"behind": seen(time.Second, core.Suspended),
 	}, Storage: &storage.State{Workers: map[string]*storage.Worker{"dead": {}, "waits": {Incarnation: "w"}}}}
-	if got, want := fmt.Sprint(ReplicaStatesOf(&p, c)), "{[dead] [silent] [shut] [waits new] [serves starts]}"; got != want {
+	if got, want := fmt.Sprint(p.Assess(&storage.Volume{Config: *c}).States()), "{[dead] [silent] [shut] [waits new] [serves starts]}"; got != want {
 		t.Errorf("%s, want %s", got, want)
 	}
 }

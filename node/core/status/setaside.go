@@ -12,9 +12,9 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/ipc"
 )
 
-// AdoptSetAsideCommand returns the command that adopts a set-aside replica of the named volume.
+// AdoptSetAsideCommand returns the command that turns a set-aside replica of the named volume into a new volume.
 func AdoptSetAsideCommand(id, volume string) string {
-	return advice.Run("volume adopt %s --as %.40s-%.8s", id, volume, id)
+	return advice.Run("volume recover %s --from %s --as %.40s-%.8s", volume, id, volume, id)
 }
 
 // SetAsideReportOf returns what the node with the lease l reports about its volume directory.
@@ -39,8 +39,8 @@ func (p *View) NodeWithSetAside(v *storage.Volume) string {
 	return ""
 }
 
-// nodeWithUnlisted returns a node that reports a replica which the volume's record does not list, or "".
-func (p *View) nodeWithUnlisted(uuid string) string {
+// NodeWithUnlisted returns a node that reports a replica which the volume's record does not list, or "".
+func (p *View) NodeWithUnlisted(uuid string) string {
 	for _, node := range slices.Sorted(maps.Keys(p.Leases)) {
 		if slices.Contains(SetAsideReportOf(p.Leases[node]).Unlisted, uuid) {
 			return node
@@ -52,7 +52,7 @@ func (p *View) nodeWithUnlisted(uuid string) string {
 // unlistedReplicaNote returns an addition to the cause of a volume that is down, if a node reports a
 // replica that the volume's record does not list.
 func (p *View) unlistedReplicaNote(uuid string) string {
-	node := p.nodeWithUnlisted(uuid)
+	node := p.NodeWithUnlisted(uuid)
 	if node == "" {
 		return ""
 	}
@@ -82,7 +82,7 @@ func SetAsideProblems(p View) (out []api.Problem) {
 			out = append(out, api.Problem{Severity: api.HealthDegraded, Code: api.ProblemReplicaSetAside, Kind: "node", Name: node,
 				What:   fmt.Sprintf("node %s has set aside further replicas (%d)", node, more),
 				Cause:  "they may have writes or snapshots that their volumes do not have",
-				Action: "list them, and then adopt or discard each one", Command: "clusteradm volume adopt"})
+				Action: "list them, and then recover or discard each one", Command: "clusteradm volume recover"})
 		}
 	}
 	return out
@@ -95,6 +95,6 @@ func setAsideProblem(node string, s *ipc.SetAside) api.Problem {
 	}
 	return api.Problem{Severity: api.HealthDegraded, Code: api.ProblemReplicaSetAside, Kind: "replica", Name: s.ID,
 		What: fmt.Sprintf("the replica of volume %s on %s was set aside", s.Name, node), Cause: cause,
-		Action:  "adopt it as a new volume to read its data, or erase it with " + advice.Run("volume discard %s", s.ID),
+		Action:  "recover it as a new volume to read its data, or erase it with " + advice.Run("volume discard %s", s.ID),
 		Command: AdoptSetAsideCommand(s.ID, s.Name)}
 }

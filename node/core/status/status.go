@@ -16,9 +16,9 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
 	fsmpr "github.com/blockhouse-san/blockhouse/membership/fsm/pr"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
-	"github.com/blockhouse-san/blockhouse/node/core/backup"
 	"github.com/blockhouse-san/blockhouse/node/core/lease"
 	"github.com/blockhouse-san/blockhouse/node/erasure"
+	"github.com/blockhouse-san/blockhouse/node/recovery"
 )
 
 // View is a point-in-time view of everything that the status is computed from.
@@ -66,7 +66,7 @@ type View struct {
 	// Replacements describes the lost nodes that an operator is replacing.
 	Replacements Replacements
 	// Restored holds the volumes, by UUID, whose authoritative replica has not been determined yet.
-	Restored map[string]backup.Verdict
+	Restored map[string]recovery.Verdict
 	// CutOff holds the running hosts that have no path to the primary of a volume that they use, by volume
 	// UUID. It is set only on the leader.
 	CutOff map[string][]string

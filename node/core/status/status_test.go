@@ -113,7 +113,7 @@ func TestStatusWithoutQuorum(t *testing.T) {
 		wantProblem{api.ProblemClusterNoQuorum, wholeCluster, api.HealthNoQuorum, "clusteradm node address NODE HOST"})
 
 	p.Raft.Voters = nil // the Raft log is lost, and with it the list of voters
-	want := wantProblem{api.ProblemNodeRaftLogMissing, "n3", api.HealthNoQuorum, "clusteradm init --restore FILE"}
+	want := wantProblem{api.ProblemNodeRaftLogMissing, "n3", api.HealthNoQuorum, "clusteradm cluster recover FILE"}
 	checkProblems(t, "without a Raft log", Of(p).Problems, want)
 
 	refusal := api.Problem{What: "n3 is refused"}

@@ -30,19 +30,19 @@ func TestStatusOfAnUnopenedReplica(t *testing.T) {
 		p.failToOpen("a")
 		x := checkVolumeProblem(t, "primary "+primary, p, faulted(api.ProblemVolumeSuspended, "v1",
 			"clusteradm volume status v1"))
-		if !strings.HasSuffix(x.Action, "clusteradm volume force-promote v1 --node b --give-up a") ||
+		if !strings.HasSuffix(x.Action, "clusteradm volume recover v1 --from b --give-up a") ||
 			!strings.Contains(x.Cause, "u.img is missing") {
 			t.Errorf("the primary is %s: %+v", primary, x)
 		}
 
-		c := &p.Storage.Volumes["u"].Config
-		if err := RefuseOlder(&p, "v1", c, "b", nil); err == nil || !strings.Contains(err.Error(), "--give-up a") {
+		a := p.Assess(p.Storage.Volumes["u"])
+		if err := a.MayPromote("b", nil); err == nil || !strings.Contains(err.Error(), "--give-up a") {
 			t.Errorf("the writes of a would be lost without --give-up a: %v", err)
 		}
-		if err := RefuseOlder(&p, "v1", c, "b", []string{"a"}); err != nil {
+		if err := a.MayPromote("b", []string{"a"}); err != nil {
 			t.Errorf("the command that status suggests is refused: %v", err)
 		}
-		checkRefusal(t, "promoting the missing disk", RefuseOlder(&p, "v1", c, "a", nil), "clusteradm volume status v1")
+		checkRefusal(t, "promoting the missing disk", a.MayPromote("a", nil), "clusteradm volume status v1")
 	}
 }
 
@@ -56,7 +56,7 @@ func TestStatusOfTheLastInSyncReplicaOnADeadDisk(t *testing.T) {
 	p.failToOpen("a")
 	x := checkVolumeProblem(t, "", p, faulted(api.ProblemVolumeSuspended, "v1", "clusteradm volume status v1"))
 	if !strings.Contains(x.Action, "clusteradm fence_manual a") ||
-		!strings.HasSuffix(x.Action, "clusteradm volume force-promote v1 --node b") {
+		!strings.HasSuffix(x.Action, "clusteradm volume recover v1 --from b") {
 		t.Errorf("%+v", x)
 	}
 }
@@ -68,7 +68,7 @@ func TestStatusOfThreeFaults(t *testing.T) {
 		map[string]replica.State{"a": {}, "b": {Suspect: true, Why: "power was lost"}})
 	p.failToOpen("a")
 	x := checkVolumeProblem(t, "", p, faulted(api.ProblemVolumeSuspended, "v1", "clusteradm volume status v1"))
-	if !strings.HasSuffix(x.Action, "clusteradm volume force-promote v1 --node b --give-up a") {
+	if !strings.HasSuffix(x.Action, "clusteradm volume recover v1 --from b --give-up a") {
 		t.Errorf("%+v", x)
 	}
 }

@@ -14,8 +14,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/nasconf"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
-	"github.com/blockhouse-san/blockhouse/node/core/backup"
 	"github.com/blockhouse-san/blockhouse/node/ipc"
+	"github.com/blockhouse-san/blockhouse/node/recovery"
 )
 
 // Volumes returns the cluster's volumes with their replicas, sorted by name.
@@ -122,7 +122,7 @@ func storedVolumeOf(p View, v *storage.Volume, luns []storage.LUN) api.Volume {
 			a.Cause = restoredCause(waits)
 			_, a.Command = restoredAdvice(&a, waits)
 		} else {
-			fillMissingData(&p, &v.Config, &a)
+			fillMissingData(p.Assess(v), &a)
 			noteInterruptedRollbacks(v, &a)
 			_, _, a.Command = downAdvice(p, &a)
 		}
@@ -180,7 +180,7 @@ func volumeHealth(p View, v *storage.Volume) (api.Health, string) {
 	if r := l.Report(v.Config.UUID); r != nil {
 		if r.Replica != nil && r.Replica.Role == core.Suspended {
 			return api.HealthFaulted, "the replica on " + v.Config.Primary + " is suspended: " + replicaWhy(r) +
-				p.whyNotServing(v, ReplicaStatesOf(&p, &v.Config).Unopened)
+				p.whyNotServing(v, p.Assess(v).States().Unopened)
 		}
 		if isPromoting(r) {
 			return api.HealthFaulted, "its primary " + v.Config.Primary + " is " + r.Replica.Why
@@ -344,13 +344,18 @@ func downAdvice(p View, v *api.Volume) (code api.ProblemCode, action, command st
 	var lastResort string
 	if rec := p.Storage.Volumes[v.UUID]; rec != nil {
 		c, lastResort = &rec.Config, lastResortAdvice(&p, rec)
-		if a, cmd := SuspendedAdvice(&p, c, v.Name); a != "" {
+		if a, cmd := SuspendedAdvice(&p, rec); a != "" {
 			return api.ProblemVolumeSuspended, a, cmd
 		}
 	}
 	switch r := p.Members.Members[v.Primary]; {
+	case r != nil && r.Active() && p.reportOf(v.Primary, v.UUID).Shut():
+		action = "check the clusterd log on " + v.Primary + "; if its replica is lost, list the other sources with " + recovery.ListCommand(v.Name)
 	case r != nil && r.Active():
 		action = "check the clusterd log on " + v.Primary
+	case r == nil:
+		action, command = "join a machine that has the data disk of "+v.Primary+", or choose another source; to delete the volume, run "+
+			advice.Run("node replace %s --give-up %s", v.Primary, v.Name), recovery.ListCommand(v.Name)
 	case c != nil && len(c.ISR) > 1:
 		action = "bring one of the nodes with an in-sync replica back online (" + strings.Join(c.ISR, ", ") + ")" + lastResort
 	case c != nil && len(v.Replicas) > 1, lastResort != "":
@@ -364,7 +369,7 @@ func downAdvice(p View, v *api.Volume) (code api.ProblemCode, action, command st
 
 // restoredAdvice returns the advice for establishing the authoritative replica of a restored
 // volume.
-func restoredAdvice(v *api.Volume, waits backup.Verdict) (action, command string) {
+func restoredAdvice(v *api.Volume, waits recovery.Verdict) (action, command string) {
 	away, unreadable := waits.Waiting()
 	switch {
 	case waits.Discarded && len(away) > 0:
@@ -372,7 +377,7 @@ func restoredAdvice(v *api.Volume, waits backup.Verdict) (action, command string
 			"only if that is permanently impossible, force-promote the replica on " + waits.Best, "clusteradm node list"
 	case waits.Unrecorded, waits.Discarded:
 		return "if the other replicas are permanently lost, force-promote the replica on " + waits.Best,
-			advice.Run("volume force-promote %s --node %s", v.Name, waits.Best)
+			recovery.Command(v.Name, waits.Best)
 	}
 	var steps []string
 	if len(away) > 0 {
@@ -386,16 +391,16 @@ func restoredAdvice(v *api.Volume, waits backup.Verdict) (action, command string
 	switch {
 	case waits.Best != "":
 		return action + "; if that is impossible, force-promote the replica on " + waits.Best +
-			", which may be missing writes", advice.Run("volume force-promote %s --node %s", v.Name, waits.Best)
+			", which may be missing writes", recovery.Command(v.Name, waits.Best)
 	case len(away) == 0:
 		return action + "; if the volume was deleted after the backup was taken, delete it again " +
-			"and look for volumes that were created since then", "clusteradm volume adopt"
+			"and look for volumes that were created since then", "clusteradm volume recover"
 	}
 	return action + permanentLossAdvice(away[0]), advice.Run("volume status %s", v.Name)
 }
 
 // restoredCause returns why a volume is not served after a rollback.
-func restoredCause(waits backup.Verdict) string {
+func restoredCause(waits recovery.Verdict) string {
 	if waits.Discarded {
 		return "only the replica on " + waits.Best +
 			" was found, and it is missing all writes since an earlier forced quorum or restore"

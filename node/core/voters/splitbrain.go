@@ -76,7 +76,7 @@ func SplitBrainProblem(other, own *Partition) api.Problem {
 		x.Cause += "This node cannot rejoin with its old keys"
 		x.Action = "make this node leave the cluster, remove it on " + other.Node + " if it is listed there, " +
 			"and join it again; to keep this partition instead, power off all nodes of the other partition " +
-			"and run clusteradm cluster force-quorum here"
+			"and run clusteradm cluster recover here"
 		x.Command = "clusteradm leave --force"
 		return x
 	}
@@ -85,7 +85,7 @@ func SplitBrainProblem(other, own *Partition) api.Problem {
 	x.Cause += "Each partition is missing the writes and configuration changes that the other has made since the split"
 	x.Action = "choose the partition whose data and configuration you want to keep, and force quorum on one of its " +
 		"nodes; changes that exist only in the other partition are discarded"
-	x.Command = "clusteradm cluster force-quorum"
+	x.Command = "clusteradm cluster recover"
 	if other.Index > 0 && len(other.Members) == 0 { // a release without split-brain detection reports no members
 		x.What = splitBrain + "I/O is suspended in this partition"
 		x.Action = other.Node + " runs an older version that does not stop after a split brain, so power off its " +

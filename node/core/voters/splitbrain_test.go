@@ -10,7 +10,7 @@ import (
 func TestSplitBrainProblem(t *testing.T) {
 	t.Parallel()
 	for newKeys, want := range map[bool]api.Problem{
-		false: {Code: api.ProblemClusterSplitBrain, Command: "clusteradm cluster force-quorum"},
+		false: {Code: api.ProblemClusterSplitBrain, Command: "clusteradm cluster recover"},
 		true:  {Code: api.ProblemClusterSuperseded, Command: "clusteradm leave --force"},
 	} {
 		got := SplitBrainProblem(&Partition{Node: "n2", NewKeys: newKeys}, &Partition{Node: "n1"})

@@ -1,43 +1,33 @@
-// Package backup saves the cluster's configuration and keys to a file, restores a cluster from such
-// a file, and then finds the newest replica of each restored volume. node/core/backup has the file
-// format and the rules that choose a replica.
+// Package backup saves the cluster's configuration and keys to a file, and restores a cluster from such
+// a file. node/core/backup has the file format.
 package backup
 
 import (
 	"context"
 
 	"github.com/blockhouse-san/blockhouse/api"
-	"github.com/blockhouse-san/blockhouse/node/core/backup"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
-	"github.com/blockhouse-san/blockhouse/node/core/leader"
 	"github.com/blockhouse-san/blockhouse/node/feature"
-	"github.com/blockhouse-san/blockhouse/node/feature/volumes"
 )
 
 // Backups handles the requests to save and restore the cluster on a member.
 type Backups struct {
 	feature.Deps
 	restorer *Restorer
-	volumes  *volumes.Admin
-	restored verdicts
 }
 
 // New returns the Backups of a member.
-func New(deps feature.Deps, restorer *Restorer, admin *volumes.Admin) *Backups {
-	return &Backups{Deps: deps, restorer: restorer, volumes: admin}
+func New(deps feature.Deps, restorer *Restorer) *Backups {
+	return &Backups{Deps: deps, restorer: restorer}
 }
 
-// Feature returns the routes and the leader task of backup and restore.
+// Feature returns the routes of backup and restore.
 func (b *Backups) Feature() feature.Feature {
 	return feature.Feature{
-		Routes:      b.routes,
-		Problems:    b.unsavedKeys,
-		LeaderTasks: []leader.Task{b.InfrequentTask("find the newest replicas of restored volumes", b.promoteNewestReplicas)},
+		Routes:   b.routes,
+		Problems: b.unsavedKeys,
 	}
 }
-
-// Verdicts returns the findings about the restored volumes that are not served yet, by UUID.
-func (b *Backups) Verdicts() map[string]backup.Verdict { return b.restored.get() }
 
 func (b *Backups) routes(mux *httpapi.Router) {
 	httpapi.Change(mux, api.RouteSaveCluster, b.save)
@@ -45,7 +35,6 @@ func (b *Backups) routes(mux *httpapi.Router) {
 	httpapi.Direct(mux, api.RouteRestoreCluster, ifLogIsLost(b, b.restorer.Restore))
 	httpapi.Direct(mux, api.RouteImportVolumeKeys, b.importVolumeKeys)
 	httpapi.Change(mux, routeMasterKeys, b.receiveMasterKeys)
-	httpapi.Direct(mux, routeReplicaMetadata, b.replicaMetadata)
 }
 
 // ifLogIsLost returns a handler that runs h only on a node that still has its identity but an empty

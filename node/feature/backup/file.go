@@ -61,7 +61,7 @@ type keySet struct {
 	cert, key, trusted []byte
 }
 
-const otherFileHint = "clusteradm init --restore FILE, with an undamaged backup file"
+const otherFileHint = "clusteradm cluster recover FILE, with an undamaged backup file"
 
 // decodeFile decrypts a backup file. The argument ifDamaged is the next step for a damaged file.
 func decodeFile(file []byte, passphrase, ifDamaged string) (*backupFile, backup.Keys, error) {
@@ -93,7 +93,7 @@ func (re *Restorer) openFile(q api.Restore) (*backupFile, error) {
 		return nil, err
 	}
 	if repo.IsSave(q.File) {
-		return nil, api.Errorf(api.CodeUsage, "clusteradm init --restore FILE, with a file of clusteradm cluster save",
+		return nil, api.Errorf(api.CodeUsage, "clusteradm cluster recover FILE, with a file of clusteradm cluster save",
 			"the file is from a backup repository, so it does not have the keys with which the nodes authenticate each other")
 	}
 	s, k, err := decodeFile(q.File, q.Passphrase, otherFileHint)

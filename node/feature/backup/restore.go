@@ -190,7 +190,7 @@ func (re *Restorer) refuseRestore(ctx context.Context, s *backupFile, a quorum.A
 		return err
 	}
 	return api.Errorf(api.CodeRefused,
-		"clusteradm cluster force-quorum, on "+node+"; if its Raft log is older than the backup file, power it off instead",
+		"clusteradm cluster recover, on "+node+"; if its Raft log is older than the backup file, power it off instead",
 		"%s still has the cluster's Raft log, which may be newer than the backup file", node)
 }
 
@@ -288,10 +288,10 @@ func confirmRestore(q *api.Restore, p *api.RestorePlan) error {
 	slices.Sort(q.Lost)
 	switch word := p.Confirmation(); {
 	case !slices.Equal(q.Lost, p.Lost):
-		return api.Errorf(api.CodeConflict, "clusteradm init --restore FILE",
+		return api.Errorf(api.CodeConflict, "clusteradm cluster recover FILE",
 			"the list of unreachable nodes has changed and is now: %s", p.Names())
 	case word != "" && q.Confirm != manual.Word && q.Confirm != word:
-		return api.Errorf(api.CodeRefused, advice.Run("init --restore FILE --yes-i-reset-them %s", word),
+		return api.Errorf(api.CodeRefused, advice.Run("cluster recover FILE --yes-i-reset-them %s", word),
 			"confirm with the word %s or the names of the lost nodes: if one of them is still serving the old "+
 				"volumes, their data will be corrupted", manual.Word)
 	case len(p.Reserved) > 0 && q.Confirm == "" && q.Reservations == "":

@@ -17,8 +17,9 @@ import (
 
 // RefusePendingWrites returns an error if a node cannot be removed because its writes may still be
 // in flight to the disk of a target. The volume is suspended for all initiators until those writes
-// have completed.
-func (fe *Fences) RefusePendingWrites(ctx context.Context, node string) error {
+// have completed. The volumes with the UUIDs in staysDown have no primary that could confirm that. They keep their
+// pending fence for their next primary (SAFETY §3.7).
+func (fe *Fences) RefusePendingWrites(ctx context.Context, node string, staysDown ...string) error {
 	if err := fe.Current(ctx); err != nil {
 		return err
 	}
@@ -26,7 +27,8 @@ func (fe *Fences) RefusePendingWrites(ctx context.Context, node string) error {
 	next := ""
 	fe.Cluster().Read(func(v machines.View) {
 		for _, p := range v.Fencing.PendingCuts() {
-			if x, ok := v.Storage.Volume(p.Volume); ok && p.Node == node && !slices.Contains(names, x.Name) {
+			if x, ok := v.Storage.Volume(p.Volume); ok && p.Node == node && !slices.Contains(names, x.Name) &&
+				!slices.Contains(staysDown, p.Volume) {
 				names = append(names, x.Name)
 				if r, _ := v.Members.Get(x.Config.Primary); r.Status == members.Fenced && r.Name != node {
 					next = "start " + r.Name + ", or if it is also permanently lost, run " + advice.Run("node replace %s", r.Name)

@@ -177,7 +177,7 @@ func (r *record) problems(x api.ManagedFilesystem, c *cluster) (out []api.Proble
 	case api.FilesystemNoVolume:
 		return []api.Problem{{Code: api.ProblemFilesystemIncomplete, What: "filesystem " + x.Name + " has no volume",
 			Cause:  "its volume was deleted",
-			Action: "restore the volume with clusteradm volume undelete, or remove the filesystem", Command: remove}}
+			Action: "restore the volume with clusteradm volume recover, or remove the filesystem", Command: remove}}
 	case api.FilesystemRemoving:
 		out = append(out, api.Problem{Code: api.ProblemFilesystemIncomplete,
 			What: "filesystem " + x.Name + " is being removed", Cause: "fs remove is still running, or was interrupted",

@@ -127,7 +127,7 @@ func (jo *Joins) refuseSetAside(node string) error {
 	if report.Count == 0 && len(report.Unlisted) == 0 {
 		return nil
 	}
-	return api.Errorf(api.CodeRefused, "clusteradm volume adopt",
+	return api.Errorf(api.CodeRefused, "clusteradm volume recover",
 		"%s has set-aside or unlisted replicas, which may have data that no other replica has: adopt and move them, "+
 			"discard them, or leave with --force", node)
 }

@@ -17,6 +17,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/core/keyring"
 	"github.com/blockhouse-san/blockhouse/node/core/placement"
 	"github.com/blockhouse-san/blockhouse/node/core/policy"
+	"github.com/blockhouse-san/blockhouse/node/recovery"
 )
 
 // nodeReplace removes a lost node with its replicas, and returns a token that gives the new machine
@@ -114,7 +115,7 @@ func (jo *Joins) planReplacement(ctx context.Context, node string, q api.NodeRep
 			"replace node %s: %s; power the node off and confirm that, and then repeat this command", node, services)
 	case !slices.ContainsFunc(steps, func(d placement.Detachment) bool { return d.Delete }):
 		// The writes may be pending on a volume that is about to be deleted, so removeLostNode checks again.
-		err = jo.fences.RefusePendingWrites(ctx, node)
+		err = jo.fences.RefusePendingWrites(ctx, node, keptVolumes(steps)...)
 	}
 	return steps, err != nil, err
 }
@@ -136,11 +137,11 @@ func (jo *Joins) removeLostNode(ctx context.Context, node string, q api.NodeRepl
 	if steps, err = jo.detachVolumes(ctx, node, q, steps); err != nil {
 		return out, err
 	}
-	if err := jo.fences.RefusePendingWrites(ctx, node); err != nil {
+	if err := jo.fences.RefusePendingWrites(ctx, node, keptVolumes(steps)...); err != nil {
 		return out, err
 	}
 	rec, member := jo.Record(node)
-	if _, err := jo.Apply(ctx, members.Remove{Node: node}); err != nil {
+	if _, err := jo.Apply(ctx, members.Remove{Node: node, KeepReplicas: len(keptVolumes(steps)) > 0}); err != nil {
 		return out, err
 	}
 	methods, err := jo.forgetRemoved(ctx, node)
@@ -187,21 +188,37 @@ func (jo *Joins) detachVolumes(ctx context.Context, node string, q api.NodeRepla
 	return done, nil
 }
 
+// keptVolumes returns the UUIDs of the volumes that stay down and wait for the node's data disk.
+func keptVolumes(steps []placement.Detachment) (ids []string) {
+	for _, d := range steps {
+		if d.Keep {
+			ids = append(ids, d.Volume.Config.UUID)
+		}
+	}
+	return ids
+}
+
 // describeReplacement returns the response to the replacement of the node rec.
 func describeReplacement(rec members.Record, steps []placement.Detachment, hadMethods bool) api.NodeReplaced {
 	out := api.NodeReplaced{APIVersion: api.Version}
 	note := func(text string) { out.Notes = append(out.Notes, text) }
-	var deleted, pinned []string
+	var deleted, down, pinned []string
 	for _, d := range steps {
 		if v := d.Volume; d.Delete {
 			deleted = append(deleted, v.Name)
+		} else if d.Keep {
+			down = append(down, v.Name)
 		} else if v.Stay && v.Config.Preferred == rec.Name {
 			pinned = append(pinned, v.Name)
 		}
 	}
-	out.Message = fmt.Sprintf("node %s was removed; replicas to rebuild: %d", rec.Name, len(steps)-len(deleted))
+	out.Message = fmt.Sprintf("node %s was removed; replicas to rebuild: %d", rec.Name, len(steps)-len(deleted)-len(down))
 	if len(deleted) > 0 {
 		note("these volumes were lost with the node and are deleted: " + strings.Join(deleted, ", "))
+	}
+	if len(down) > 0 {
+		note("these volumes stay down until a machine joins with the node's data disk: " + strings.Join(down, ", ") +
+			"; if that disk is lost, choose another source with " + recovery.ListCommand(down[0]))
 	}
 	if len(pinned) > 0 {
 		note("these volumes are no longer pinned to " + rec.Name + ": " + strings.Join(pinned, ", ") +

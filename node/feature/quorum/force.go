@@ -121,7 +121,13 @@ func (pa *Partitions) planForce(ctx context.Context) (p api.ForcePlan, life uint
 		return p, 0, err
 	}
 	p.Silent = silent
-	pa.Cluster().Read(func(v machines.View) {
+	state := pa.Cluster()
+	if !pa.CaughtUp() { // a node that has started without quorum has not applied its Raft log
+		if state, err = pa.Raft.Preview(); err != nil {
+			return p, 0, fmt.Errorf("read the Raft log: %w", err)
+		}
+	}
+	state.Read(func(v machines.View) {
 		p.Reserved, p.HostDisks = voters.HostAccess(v)
 		absent := slices.Concat(lost, silent)
 		p.Outdated, p.Unavailable = voters.Outdated(v, absent), voters.Unavailable(v, absent)
@@ -153,7 +159,7 @@ func (pa *Partitions) planForce(ctx context.Context) (p api.ForcePlan, life uint
 			return refuse("clusteradm status, on "+n, "%s has a quorum, so the cluster is still running there", n)
 		}
 		if s.Newer(own) { // a non-voter has the complete log too
-			return refuse("clusteradm cluster force-quorum, on "+n,
+			return refuse("clusteradm cluster recover, on "+n,
 				"%s has a newer Raft log than %s (term/index %d/%d, compared with %d/%d), "+
 					"so quorum must be forced on that node", n, me, s.Term, s.Index, own.Term, own.Index)
 		}
@@ -211,11 +217,11 @@ func (pa *Partitions) force(ctx context.Context, _ api.Principal, q api.Force) (
 	slices.Sort(q.Lost)
 	names := p.Names()
 	if !slices.Equal(q.Lost, p.Lost) {
-		return api.Done{}, api.Errorf(api.CodeConflict, "clusteradm cluster force-quorum",
+		return api.Done{}, api.Errorf(api.CodeConflict, "clusteradm cluster recover",
 			"the list of unreachable members has changed and is now: %s", names)
 	}
 	if q.Confirm != manual.Word && q.Confirm != names {
-		return api.Done{}, api.Errorf(api.CodeRefused, "clusteradm cluster force-quorum",
+		return api.Done{}, api.Errorf(api.CodeRefused, "clusteradm cluster recover",
 			"confirm with the word %s or the names of the lost nodes: if one of them is still running, "+
 				"it will corrupt the data that the other nodes recover", manual.Word)
 	}

@@ -53,7 +53,7 @@ func TestStatusOfSplitBrain(t *testing.T) {
 		ours := "this partition is (n3: cluster incarnation 7, Raft term 2, index 30, " +
 			"configuration last changed 2026-01-02 03:04:05Z"
 		if p.Code != api.ProblemClusterSplitBrain || !strings.Contains(p.What, want) ||
-			p.Command != "clusteradm cluster force-quorum" ||
+			p.Command != "clusteradm cluster recover" ||
 			strings.Contains(p.Action, "n1 runs an older version") != older ||
 			!strings.Contains(p.Cause, "n1") || !strings.Contains(p.Cause, ours) {
 			t.Errorf("older %v: %+v", older, p)

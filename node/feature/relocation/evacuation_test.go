@@ -26,7 +26,7 @@ func TestEvacuationListsDeletedVolumes(t *testing.T) {
 	}
 	d, err := (&relocator{Deps: feature.Deps{Base: h.Base(), View: view}}).evacuation(t.Context(), "n1")
 	if err != nil || d.Size != 0 || len(d.Moves) != 1 || d.Moves[0].State != api.MoveSkipped ||
-		!strings.Contains(d.Moves[0].Reason, "clusteradm volume undelete u") {
-		t.Errorf("got %+v and %v, want a skipped move that advises volume undelete", d, err)
+		!strings.Contains(d.Moves[0].Reason, "clusteradm volume recover u --from u") {
+		t.Errorf("got %+v and %v, want a skipped move that advises volume recover", d, err)
 	}
 }

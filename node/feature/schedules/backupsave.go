@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/clusterformat"
 	corejob "github.com/blockhouse-san/blockhouse/node/core/job"
 	"github.com/blockhouse-san/blockhouse/node/feature/backup"
 )
@@ -22,8 +23,12 @@ type savingBackupJob struct {
 }
 
 func (j savingBackupJob) prepare(ctx context.Context, q api.ScheduleJob) (any, string, error) {
+	if q.Backup.NoSave && j.cluster.Format() < clusterformat.Recovery { // an older leader would store the save
+		return nil, "", api.Errorf(api.CodeRefused, "clusteradm upgrade run", "a schedule without saves needs cluster format %d",
+			clusterformat.Recovery)
+	}
 	params, warning, err := j.backupJob.prepare(ctx, q)
-	if why := j.backups.WhyNoSaves(q.Backup.Repository); why != "" {
+	if why := j.backups.WhyNoSaves(q.Backup.Repository); why != "" && !q.Backup.NoSave {
 		warning = joinWarnings(warning, "the runs do not store the cluster's configuration with the volumes, because "+why)
 	}
 	return params, warning, err
@@ -36,7 +41,7 @@ func (j savingBackupJob) run(ctx context.Context, r *run) error {
 	}
 	// After a refusal, the run is not attempted again, so this is its only chance to save.
 	volumesErr := j.backupJob.run(ctx, r)
-	if volumesErr != nil && !corejob.IsRefusal(volumesErr) || j.backups.WhyNoSaves(p.Repository) != "" {
+	if volumesErr != nil && !corejob.IsRefusal(volumesErr) || p.NoSave || j.backups.WhyNoSaves(p.Repository) != "" {
 		return volumesErr
 	}
 	saveErr := j.backups.StoreSave(ctx, j.cluster, p.Repository, r.schedule, r.id)

@@ -36,6 +36,7 @@ type action struct {
 	Healing    *healingAction    `json:"healing,omitempty"`
 	Defaults   *defaultsAction   `json:"defaults,omitempty"`
 	Tenant     *tenantAction     `json:"tenant,omitempty"`
+	Host       *hostAction       `json:"host,omitempty"`
 	Account    *accountAction    `json:"account,omitempty"`
 	Discovery  *discoveryAction  `json:"discovery,omitempty"`
 	Target     *targetAction     `json:"target,omitempty"`
@@ -69,6 +70,7 @@ func (a *action) work() performFunc {
 		{a.ShareUsers != nil, a.ShareUsers.perform}, {a.Share != nil, a.Share.perform}, {a.Address != nil, a.Address.perform},
 		{a.Start != nil, a.Start.perform}, {a.Schedule != nil, a.Schedule.perform}, {a.Receiver != nil, a.Receiver.perform},
 		{a.ISNS != nil, a.ISNS.perform}, {a.Defaults != nil, a.Defaults.perform}, {a.Access != nil, a.Access.perform},
+		{a.Host != nil, a.Host.perform},
 	} {
 		if c.set {
 			return c.perform
@@ -189,7 +191,7 @@ func (r *run) advance(ctx context.Context, x *item) error {
 // try calls perform until it succeeds, is refused, or has used its attempts.
 func (r *run) try(ctx context.Context, perform performFunc, x *item) error {
 	if perform == nil {
-		return api.Errorf(api.CodeRefused, "repeat clusteradm site recover", "the plan of this item is missing")
+		return api.Errorf(api.CodeRefused, "repeat clusteradm cluster recover", "the plan of this item is missing")
 	}
 	ctx = context.WithValue(ctx, httpapi.KeyCaller, httpapi.Caller{Local: true, Principal: r.principal()})
 	pause := retry.Backoff{First: 500 * time.Millisecond, Max: 8 * time.Second}

@@ -136,7 +136,7 @@ func (p *planner) leaveOutNodes() {
 	}
 }
 
-// leaveOutCredentials names the users and hosts. The lost cluster's authority has signed their certificates,
+// leaveOutCredentials names the users, and the hosts of tenants. The lost cluster's authority has signed their certificates,
 // and a repository does not have its key.
 func (p *planner) leaveOutCredentials() {
 	for name, u := range sorted(p.lost.access.Users) {
@@ -146,11 +146,9 @@ func (p *planner) leaveOutCredentials() {
 		}
 	}
 	managed := map[string]int{}
-	for name, h := range sorted(p.lost.storage.Hosts) {
+	for _, h := range p.lost.storage.Hosts {
 		if h.Tenant != "" {
 			managed[h.Tenant]++
-		} else if h.Key != "" && p.here.storage.Hosts[name] == nil {
-			p.leaveOut("host", name, "its token is no longer valid", advice.Run("host token create %s FILE", name))
 		}
 	}
 	for tenant, n := range sorted(managed) {

@@ -9,6 +9,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/node/feature/volumebackup/repo"
+	"github.com/blockhouse-san/blockhouse/node/recovery"
 )
 
 // This file decides which backup has the newest data. The time of a backup is wrong if the lost cluster's
@@ -124,5 +125,5 @@ func (p *planner) warnOfNamesake(v *lostVolume, later []*repo.Entry) {
 
 // restoreCommand returns the command that gives a volume the data of a backup, before or after its recovery.
 func (p *planner) restoreCommand(v *lostVolume, e *repo.Entry) string {
-	return advice.Run("backup restore %s %s %s --in-place", p.Repository, e.ID, v.Name)
+	return recovery.Command(v.Name, p.Repository+"/"+e.ID)
 }

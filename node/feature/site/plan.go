@@ -21,6 +21,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/settings"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/feature/volumebackup/repo"
+	"github.com/blockhouse-san/blockhouse/node/feature/volumerecovery"
 )
 
 // state is a copy of those parts of a cluster's state that a plan reads.
@@ -51,6 +52,7 @@ type planner struct {
 	lost, here state
 	key        seal.Key // opens the secrets of the lost cluster
 	catalog    repo.Catalog
+	replicas   []volumerecovery.Lost // the unrecorded volumes on the nodes of this cluster
 	now        time.Time
 	earlier    map[string]*item // the items of the last recovery, by key
 
@@ -77,7 +79,7 @@ func (p *planner) build() error {
 	}
 	p.decode(filesystemsSetting, &p.filesystems)
 	for _, add := range []func(){
-		p.addPlacement, p.addTenants, p.addVolumes, p.addAccounts, p.addTargets, p.addFilesystems, p.addDisks, p.addServices, p.addShares,
+		p.addPlacement, p.addTenants, p.addVolumes, p.addHosts, p.addAccounts, p.addTargets, p.addFilesystems, p.addDisks, p.addServices, p.addShares,
 		// The order of the confirmed items lets the schedules of services find them running.
 		p.addAddresses, p.addServiceStarts, p.addSchedules, p.addReceivers, p.addISNS,
 		p.addLeftOut,

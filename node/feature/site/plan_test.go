@@ -174,19 +174,22 @@ func TestOldDataIsNeverChosenSilently(t *testing.T) {
 			slices.SortFunc(s.catalog, func(a, b repo.Entry) int { return a.Time.Compare(b.Time) })
 			p := s.plan("volume a: pending " + c.want + " ~ " + c.doubt)
 			if c.doubt != "" {
-				c.doubt += " a --in-place"
+				c.doubt = recoverFrom + c.doubt
 			}
 			s.warns(p, c.doubt)
 		})
 	}
 }
 
+// recoverFrom is the end of the command that continues volume a from a backup, without the backup's ID.
+const recoverFrom = "/"
+
 func TestBackupFromBeforeARestoreInPlaceIsNotChosenSilently(t *testing.T) {
 	s := newScene(t, "a")
 	s.backUp(1, "a")
 	s.backUp(2, "a")
 	s.catalog[1].Volume.UUID, s.catalog[1].Volume.Identity.UUID = "replaced", "id-a"
-	s.warns(s.plan("volume a: pending a2"), "a1 a --in-place")
+	s.warns(s.plan("volume a: pending a2"), recoverFrom+"a1")
 
 	// The cluster that has written the backups decides in the same way.
 	s.catalog[1].Time = firstDay.AddDate(1, 0, 0)
@@ -298,7 +301,7 @@ func TestDeletedVolumeCanBeUndeletedInsteadOfRestored(t *testing.T) {
 	x.State, x.Volume = api.SiteDone, "new-a"
 	s.here.storage.Deleted = map[string]*storage.Volume{"new-a": {Name: "a"}}
 	for range 2 {
-		s.earlier = s.plan("volume a: left-out a1 ~ volume undelete new-a").record
+		s.earlier = s.plan("volume a: left-out a1 ~ volume recover a --from new-a").record
 	}
 	s.here.storage.Deleted = nil
 	s.plan("volume a: pending a1")
@@ -337,7 +340,7 @@ func TestBackupOfAnotherClusterIsNamed(t *testing.T) {
 		s.catalog[day].Cluster = "first"
 	}
 	s.damage("a2")
-	s.plan("volume a: no-backup ~ cluster first", "volume a: no-backup ~ a1 a --in-place")
+	s.plan("volume a: no-backup ~ cluster first", "volume a: no-backup ~ "+recoverFrom+"a1")
 }
 
 func TestTenantGetsAQuotaThatFitsItsVolumes(t *testing.T) {

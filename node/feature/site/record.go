@@ -60,6 +60,7 @@ type item struct {
 const (
 	kindTenant     = "tenant"
 	kindVolume     = "volume"
+	kindHost       = "host"
 	kindAccount    = "account"
 	kindTarget     = "target"
 	kindService    = "service"

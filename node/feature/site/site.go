@@ -30,12 +30,13 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/feature"
 	"github.com/blockhouse-san/blockhouse/node/feature/services"
 	"github.com/blockhouse-san/blockhouse/node/feature/volumebackup"
+	"github.com/blockhouse-san/blockhouse/node/feature/volumerecovery"
 )
 
 const (
 	showCommand    = "clusteradm site show"
 	confirmCommand = "clusteradm site confirm"
-	helpCommand    = "clusteradm site recover --help"
+	helpCommand    = "clusteradm cluster recover --help"
 	// repeatCommand names no command, because the user's options must be repeated too.
 	repeatCommand = "repeat the command"
 )
@@ -44,6 +45,7 @@ const (
 type recoverer struct {
 	feature.Deps
 	backups  *volumebackup.Backups
+	volumes  *volumerecovery.Recovery
 	services services.Definer
 	jobs     *corejob.Runner
 	router   atomic.Pointer[httpapi.Router]
@@ -52,8 +54,9 @@ type recoverer struct {
 }
 
 // New returns the feature of the control process that recovers a site.
-func New(deps feature.Deps, backups *volumebackup.Backups, definer services.Definer) feature.Feature {
-	r := &recoverer{Deps: deps, backups: backups, services: definer,
+func New(deps feature.Deps, backups *volumebackup.Backups, volumes *volumerecovery.Recovery,
+	definer services.Definer) feature.Feature {
+	r := &recoverer{Deps: deps, backups: backups, volumes: volumes, services: definer,
 		jobs: corejob.NewRunner("site recovery", deps.Host, deps.Clock, deps.Log)}
 	return feature.Feature{
 		Routes: r.routes,
@@ -100,7 +103,7 @@ func (r *recoverer) show(ctx context.Context, _ api.Principal, _ api.None) (api.
 func explainLostReplicas(x *api.SiteItem, job string, s *storage.State, online func(node string) bool) {
 	if v := s.Volumes[s.MadeBy(storage.RestoreRequestPrefix+job)]; v != nil && !slices.ContainsFunc(v.Config.Members(), online) {
 		x.Why = "the volume is being restored on " + abridge(v.Config.Members()) + ", and no replica is online"
-		x.Next = "if no replica returns, run " + advice.Run("backup job stop %s", job) + " and repeat clusteradm site recover"
+		x.Next = "if no replica returns, run " + advice.Run("backup job stop %s", job) + " and repeat clusteradm cluster recover"
 	}
 }
 

@@ -43,12 +43,16 @@ func (r *recoverer) plan(ctx context.Context, q api.SiteRecover) (record, map[st
 		return record{}, nil, api.Errorf(api.CodeRefused, "clusteradm site forget",
 			"this cluster already has the record of a recovery of cluster %s (%s)", earlier.Cluster, earlier.ClusterUUID)
 	}
+	lastSave := saves[len(saves)-1].Sequence
+	if saves, err = savesUntil(saves, q.At); err != nil {
+		return record{}, nil, err
+	}
 	saved, warnings, err := r.newestSave(ctx, q.Repository, saves)
 	if err != nil {
 		return record{}, nil, err
 	}
 	savedIn := q.Repository
-	if earlier.SavedIn != "" && earlier.SavedIn != savedIn && earlier.Saved.After(saved.Saved) {
+	if q.At.IsZero() && earlier.SavedIn != "" && earlier.SavedIn != savedIn && earlier.Saved.After(saved.Saved) {
 		switch newer, more, err := r.earlierSave(ctx, &earlier); {
 		case err == nil:
 			saved, savedIn = newer, earlier.SavedIn
@@ -64,11 +68,23 @@ func (r *recoverer) plan(ctx context.Context, q api.SiteRecover) (record, map[st
 	if err != nil {
 		return record{}, nil, err
 	}
+	catalog = slices.DeleteFunc(catalog, func(e repo.Entry) bool { return !q.At.IsZero() && e.Time.After(q.At) })
 	p := newPlanner(q, readState(saved.State), readState(r.Cluster()), &earlier)
 	p.key, p.catalog, p.Saved, p.SavedIn, p.Warnings = saved.Sealing, catalog, saved.Saved, savedIn, warnings
-	p.now, p.LastSave = r.Clock.Wall(), saves[len(saves)-1].Sequence
+	p.now, p.LastSave, p.replicas = r.Clock.Wall(), lastSave, r.volumes.LostVolumes(ctx)
 	err = p.build()
 	return p.record, p.actions, err
+}
+
+// savesUntil returns the saves that are known to be no newer than at, which may be zero. The result is not empty.
+func savesUntil(saves []repo.Save, at time.Time) ([]repo.Save, error) {
+	oldest := saves[0].Time
+	saves = slices.DeleteFunc(saves, func(s repo.Save) bool { return !at.IsZero() && (s.Time.IsZero() || s.Time.After(at)) })
+	if len(saves) == 0 {
+		return nil, api.Errorf(api.CodeNotFound, "repeat the command with a later --at",
+			"the repository has no saved configuration from %s or earlier; its oldest is from %s", when(at), when(oldest))
+	}
+	return saves, nil
 }
 
 // saveCheckTime limits the access to the repository during a confirmation.
@@ -87,7 +103,7 @@ func (r *recoverer) refuseOutdated(ctx context.Context) error {
 	if !slices.ContainsFunc(saves, func(s repo.Save) bool { return s.Cluster == rec.ClusterUUID && s.Sequence > rec.LastSave }) {
 		return nil
 	}
-	return api.Errorf(api.CodeRefused, advice.Run("site recover %s", rec.Repository)+", with the same options as before",
+	return api.Errorf(api.CodeRefused, advice.Run("cluster recover %s", rec.Repository)+", with the same options as before",
 		"cluster %s has written to repository %s since this recovery, so it may still be running, and the recovered data may be outdated",
 		rec.Cluster, rec.Repository)
 }

@@ -12,12 +12,15 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/core/status"
 	"github.com/blockhouse-san/blockhouse/node/feature/volumebackup"
 	"github.com/blockhouse-san/blockhouse/node/feature/volumebackup/repo"
+	"github.com/blockhouse-san/blockhouse/node/recovery"
 )
 
 // volumeAction restores a volume from the backup that its item names.
 type volumeAction struct {
 	Record   storage.Volume `json:"record"`
 	Replicas int            `json:"replicas"`
+	// Replica is the node with the newest replica if the volume is adopted instead, or is empty.
+	Replica string `json:"replica,omitempty"`
 	// Near is the key of the volume behind the same floating address whose nodes this one follows, or is empty.
 	Near string `json:"near,omitempty"`
 }
@@ -32,6 +35,8 @@ type lostVolume struct {
 	foreign *repo.Entry
 	// chosen is the backup to restore, or the one that an earlier run has restored. It may be nil.
 	chosen *repo.Entry
+	// replica is the node whose replica is used instead of a backup, or is empty.
+	replica string
 	// grouped is set once the volume belongs to a set that must show one moment.
 	grouped bool
 }
@@ -74,6 +79,7 @@ func (p *planner) addVolumes() {
 		}
 	}
 	var later []*repo.Entry
+	var earlier []string // the names of volumes that were gone when the configuration was saved
 	for _, e := range newestFirst(p.catalog, p.now) {
 		switch v := byIdentity[e.Volume.IdentityUUID()]; {
 		case e.Cluster != p.ClusterUUID:
@@ -87,13 +93,21 @@ func (p *planner) addVolumes() {
 			}
 		case e.Damage == nil && e.Time.After(p.Saved):
 			later = append(later, e)
+		case e.Damage == nil && p.lost.storage.VolumeByName(e.Volume.Name) == nil && !slices.Contains(earlier, e.Volume.Name):
+			earlier = append(earlier, e.Volume.Name)
 		}
 	}
 	for _, v := range all {
 		p.demotePredecessors(v)
 		p.findExisting(v)
 		p.checkNewerBackup(v)
+		p.findReplica(v)
 	}
+	if len(earlier) > 0 {
+		p.Warnings = append(p.Warnings, "these volumes have backups, but were deleted or renamed before the save: "+abridge(earlier)+
+			"; to return to an earlier time, add --at")
+	}
+	p.alignReplicas(all)
 	p.chooseMoments(all)
 	// The volume with the most replicas comes first, so that its nodes suffice for the rest of its group.
 	slices.SortStableFunc(all, func(a, b *lostVolume) int { return b.record.IntendedReplicas() - a.record.IntendedReplicas() })
@@ -142,7 +156,7 @@ func (p *planner) findExisting(v *lostVolume) {
 	case old != nil && same == nil && p.here.storage.Deleted[old.Volume] != nil:
 		v.item = *old
 		v.State, v.Why = api.SiteLeftOut, "it was deleted after its recovery, and may have newer data than its backup"
-		v.Next = advice.Run("volume undelete %s", old.Volume) + "; or, to restore the backup again, run " +
+		v.Next = recovery.Command(v.Name, old.Volume) + "; or, to restore the backup again, run " +
 			advice.Run("volume delete --now %s", old.Volume) + " and " + repeatCommand
 	case old != nil && isLive(p.here.storage.Volumes[old.Volume]):
 		v.item = *old
@@ -278,6 +292,14 @@ func (p *planner) describe(v *lostVolume) *volumeAction {
 	if v.State != api.SitePending {
 		return a
 	}
+	if v.record.Owner != "" && (v.replica != "" || len(v.usable) > 0) {
+		v.Needs = []string{keyOf(kindTenant, v.record.Owner)}
+	}
+	if v.replica != "" {
+		a.Replica = v.replica
+		v.note("the newer replica on " + v.replica + " is adopted instead of a backup")
+		return a
+	}
 	if len(v.usable) == 0 {
 		p.explainNoBackup(v)
 		return a
@@ -294,9 +316,6 @@ func (p *planner) describe(v *lostVolume) *volumeAction {
 	}
 	if had := v.record.IntendedReplicas(); a.Replicas < had {
 		v.note(fmt.Sprintf("replicas: %d instead of %d", a.Replicas, had))
-	}
-	if v.record.Owner != "" {
-		v.Needs = []string{keyOf(kindTenant, v.record.Owner)}
 	}
 	return a
 }
@@ -339,6 +358,9 @@ func (a *volumeAction) restored(s *storage.State) *storage.Volume {
 
 // start starts the job that restores the volume, or finds the job that an earlier leader has started.
 func (a *volumeAction) start(ctx context.Context, r *run, x *item) error {
+	if a.Replica != "" {
+		return a.adopt(ctx, r, x)
+	}
 	if a.restored(r.Storage()) != nil {
 		return nil
 	}

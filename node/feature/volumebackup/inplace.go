@@ -19,6 +19,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/core/status"
 	"github.com/blockhouse-san/blockhouse/node/feature/volumebackup/repo"
 	"github.com/blockhouse-san/blockhouse/node/feature/volumes"
+	"github.com/blockhouse-san/blockhouse/node/recovery"
 )
 
 // A restore in place fills a new volume under a temporary name. One Raft command then gives that volume the
@@ -135,9 +136,9 @@ func (p *inPlace) findOriginal(view status.View) (err error) {
 }
 
 func errIdentityInUse(j *job, holder *storage.Volume) error {
-	next := advice.Run("backup restore %s %s %s --in-place", j.Repository, j.Backup, holder.Name)
+	next := recovery.Command(holder.Name, j.Repository+"/"+j.Backup)
 	if holder.IsHidden() {
-		next = advice.Run("volume undelete %s", holder.Config.UUID)
+		next = recovery.Command(holder.DeletedName, holder.Config.UUID)
 	}
 	return api.Errorf(api.CodeConflict, next, "cannot restore backup %s as volume %s: volume %s has the identity of its original",
 		j.Backup, j.Volume, holder.Name)
@@ -231,7 +232,7 @@ func (b *Backups) startInPlace(ctx context.Context, who api.Principal, p *inPlac
 	original.Settings = &settings
 	q := p.request.BackupRestore
 	q.Volume, q.Tenant = j.targetRequest(), ""
-	doc, err := b.startRestore(ctx, who, j, q, original)
+	doc, err := b.startRestore(ctx, who, j, q, original, b.leastSpace(ctx, j.Repository, p.entry, p.old != "" && !p.request.Force))
 	if err == nil && original.Size > p.entry.Volume.Size {
 		doc.Warning = joinWarnings(doc.Warning, "the volume has grown since the backup, and keeps its size of "+
 			status.Bytes(original.Size)+"; the added part is zeroed")
@@ -307,14 +308,8 @@ func (b *Backups) refuseNodes(j *job) error {
 	if v == nil {
 		return nil // the job reports that
 	}
-	for _, l := range s.LUNsOf(j.Replace.Old) {
-		// The original may have lost its nodes, and then only the other volumes of the target matter.
-		others := s.Clone()
-		delete(others.Targets[l.Target].LUNs, l.Number)
-		err := placement.RefuseLUN(&status.View{Storage: others}, l.Target, &storage.Volume{Name: j.Volume, Config: v.Config})
-		if err != nil {
-			return api.Errorf(api.CodeRefused, "choose the nodes with --node", "%s", httpapi.Error(err).Message)
-		}
+	if err := placement.RefuseReplacement(s, j.Replace.Old, &storage.Volume{Name: j.Volume, Config: v.Config}); err != nil {
+		return api.Errorf(api.CodeRefused, "choose the nodes with --node", "%s", httpapi.Error(err).Message)
 	}
 	return nil
 }
@@ -350,9 +345,9 @@ func (r *runner) takeIdentity(ctx context.Context, v *storage.Volume) (outcome, 
 // repetition returns the command that repeats a restore in place.
 func (j *job) repetition() string {
 	if j.Pass != "" {
-		return advice.Run("backup restore %s %s %s --in-place --skip-damaged", j.Repository, j.Backup, j.Volume)
+		return recovery.Command(j.Volume, j.Repository+"/"+j.Backup) + " --skip-damaged"
 	}
-	return advice.Run("backup restore %s %s %s --in-place", j.Repository, j.Backup, j.Volume)
+	return recovery.Command(j.Volume, j.Repository+"/"+j.Backup)
 }
 
 // explainRefusal adds the way forward to an error that has kept the filled volume from replacing its original.
@@ -399,7 +394,7 @@ func adviseRestores(p status.View, s *state) (out []api.Problem) {
 			continue
 		}
 		if backup := s.backupsOf(x.Volume).LastGood; backup != nil && backup.Repository == x.Repository {
-			command := advice.Run("backup restore %s %s %s --in-place", x.Repository, backup.ID, v.Name)
+			command := recovery.Command(v.Name, x.Repository+"/"+backup.ID)
 			online := len(slices.DeleteFunc(p.Members.Storage(), func(node string) bool { return !p.CanTake(&storage.Volume{}, node) }))
 			if online > 0 && online < v.IntendedReplicas() {
 				command += " --replicas " + advice.Quote(strconv.Itoa(online))
@@ -427,7 +422,7 @@ func unrecordedRestores(s *storage.State) (out []api.Problem) {
 		if !v.IsReplaced() || !r.Unrecorded || s.Volumes[r.By] != nil || s.Deleted[r.By] != nil {
 			continue
 		}
-		action := "adopt the restored volume " + r.By
+		action := "recover the restored volume " + r.By
 		if r.DeletedLUNs != "" {
 			action += ", and create " + r.DeletedLUNs + " again"
 		}
@@ -435,7 +430,7 @@ func unrecordedRestores(s *storage.State) (out []api.Problem) {
 			Name: v.Name, What: "the volume that has replaced " + v.Name + " is not served",
 			Cause:   "the recovered cluster state is older than that restore in place",
 			Action:  action + "; if that volume is lost, rename or delete " + v.Name,
-			Command: "clusteradm volume adopt"})
+			Command: "clusteradm volume recover"})
 	}
 	slices.SortFunc(out, func(a, b api.Problem) int { return cmp.Compare(a.Name, b.Name) })
 	return out

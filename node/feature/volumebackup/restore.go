@@ -11,13 +11,13 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/blockhouse-san/blockhouse/api"
-	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
 	corejob "github.com/blockhouse-san/blockhouse/node/core/job"
 	"github.com/blockhouse-san/blockhouse/node/feature/volumebackup/repo"
 	"github.com/blockhouse-san/blockhouse/node/feature/volumes"
+	"github.com/blockhouse-san/blockhouse/node/recovery"
 )
 
 func (b *Backups) restore(ctx context.Context, who api.Principal, req api.OfBackup[api.BackupRestore]) (api.BackupJob, error) {
@@ -35,11 +35,11 @@ func (b *Backups) restore(ctx context.Context, who api.Principal, req api.OfBack
 	if err := b.refuseTenantName(j, q.Tenant, e.Volume.AllSettings().Owner); err != nil {
 		return api.BackupJob{}, err
 	}
-	doc, err := b.startRestore(ctx, who, j, q, e.Volume)
+	doc, err := b.startRestore(ctx, who, j, q, e.Volume, b.leastSpace(ctx, j.Repository, e, false))
 	if v := b.Storage().VolumeByName(q.Volume); err != nil && httpapi.Error(err).Code == api.CodeExists && v != nil &&
 		isBackupOf(b.Storage(), e.Volume, v) {
 		return doc, api.Errorf(api.CodeExists, "choose another name, or run "+
-			advice.Run("backup restore %s %s %s --in-place", j.Repository, j.Backup, v.Name), "%s", httpapi.Error(err).Message)
+			recovery.Command(v.Name, j.Repository+"/"+j.Backup), "%s", httpapi.Error(err).Message)
 	}
 	return doc, err
 }
@@ -68,12 +68,16 @@ func (b *Backups) admitRestore(j *job, e *repo.Entry, skipDamaged bool) error {
 	return cmp.Or(err, s.admit(j))
 }
 
-// startRestore creates the volume that q describes, and adds the job that fills it.
+// startRestore creates the volume that q describes, and adds the job that fills it. Each replica needs at least
+// space bytes.
 func (b *Backups) startRestore(ctx context.Context, who api.Principal, j *job, q api.BackupRestore,
-	original repo.Volume) (api.BackupJob, error) {
+	original repo.Volume, space int64) (api.BackupJob, error) {
 	v, err := b.createTarget(ctx, who, j, q, original)
 	var doc api.BackupJob
 	j.Target = v.UUID
+	if target := b.Storage().Volumes[v.UUID]; err == nil && target != nil && target.Loading != nil && target.Loading.Position == 0 {
+		err = b.refuseWithoutSpace(j, target, space)
+	}
 	if err == nil && j.Replace != nil {
 		j.Replace.Kept.By = v.UUID
 		err = b.refuseNodes(j)

@@ -12,6 +12,7 @@ import (
 	corejob "github.com/blockhouse-san/blockhouse/node/core/job"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
 	"github.com/blockhouse-san/blockhouse/node/feature/volumebackup/repo"
+	"github.com/blockhouse-san/blockhouse/node/recovery"
 )
 
 // salvagePass is the pass of a restore that continues past damage (repo.Salvage).
@@ -44,11 +45,11 @@ func (r *runner) fillTarget(ctx context.Context, primary string) error {
 		}
 		result, err := r.step(ctx, s, primary)
 		if found, ok := errors.AsType[damageError](err); ok && j.Pass == "" {
-			next := "to restore the rest and list the lost ranges, run " +
-				advice.Run("backup restore %s %s %s --skip-damaged", j.Repository, j.Backup, j.Volume)
+			next := advice.Run("backup restore %s %s %s", j.Repository, j.Backup, j.Volume)
 			if j.Replace != nil {
-				next += " --in-place"
+				next = recovery.Command(j.Volume, j.Repository+"/"+j.Backup)
 			}
+			next = "to restore the rest and list the lost ranges, run " + next + " --skip-damaged"
 			return damageError{failure(next, "%v", found.damage), found.damage}
 		}
 		substitute := j.Pass == passSkip && result.Progress.Loss != nil

@@ -16,7 +16,8 @@ import (
 // The route table decides which principals may call a handler. This file has the rules that depend
 // on the volume or on an option of the request.
 
-func (m *Admin) tenantExists(name string) (exists bool) {
+// TenantExists reports whether the cluster has a tenant with this name.
+func (m *Admin) TenantExists(name string) (exists bool) {
 	m.Cluster().Read(func(v machines.View) { _, exists = v.Storage.Quota(name) })
 	return exists
 }
@@ -63,7 +64,7 @@ func tenantFor(who api.Principal, named string) (string, error) {
 
 // inheritOwner gives a copy of a tenant's volume to that tenant, if its name is one of that tenant's.
 func (m *Admin) inheritOwner(c *creation) {
-	if c.Tenant == "" && c.sourceOwner != "" && storage.CheckOwnedName(c.Name, c.sourceOwner) == nil && m.tenantExists(c.sourceOwner) {
+	if c.Tenant == "" && c.sourceOwner != "" && storage.CheckOwnedName(c.Name, c.sourceOwner) == nil && m.TenantExists(c.sourceOwner) {
 		c.Tenant = c.sourceOwner
 	}
 }
@@ -131,7 +132,7 @@ func (m *Admin) guardLastData(who api.Principal, v *storage.Volume, node string)
 	if m.Lead.ErasureGate().Doubt(erasure.Replica(erasure.Requested, v, node, "", "")) != nil {
 		return who.Require(api.RoleAdmin, "erase a replica of volume "+v.Name+" while it is unknown which replica is correct")
 	}
-	if slices.ContainsFunc(m.replicaStatesOf(v).Able, func(n string) bool { return n != node }) {
+	if slices.ContainsFunc(m.Assess(v).States().Able, func(n string) bool { return n != node }) {
 		return nil
 	}
 	return who.Require(api.RoleAdmin, "erase a replica of volume "+v.Name+" while no other in-sync replica is available")

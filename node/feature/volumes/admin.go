@@ -24,10 +24,8 @@ type Admin struct {
 	naming nameLock
 	// reserving is held while a reservation of disk space changes, including its undo.
 	reserving nameLock
-	// lost has the names of the volumes that wait for their adoption.
-	lost lostNames
-	// adopting is held while a lost volume is adopted or discarded.
-	adopting nameLock
+	// tidy lists the nodes that have no replica of an unrecorded volume.
+	tidy tidyNodes
 	// verifying is held while a comparison of a volume with a queued verification is started or stopped.
 	verifying nameLock
 	// removing is held from the last check of a replica until the Raft log has recorded its removal.
@@ -43,7 +41,7 @@ func (m *Admin) Features() []feature.Feature {
 	dead := &mover{m: m, stuck: deadOwner, move: m.takeOver}
 	lost := &mover{m: m, stuck: lostDisks, move: m.handOverFromLostDisks,
 		schedule: moveSchedule{after: diskLossGrace, pause: firstMovePause}}
-	return []feature.Feature{m.loadFeature(), m.cloneFeature(), m.setAsideFeature(), m.hiddenFeature(), m.lostRestoresFeature(), {
+	return []feature.Feature{m.loadFeature(), m.cloneFeature(), m.setAsideFeature(), m.hiddenFeature(), {
 		Routes:   m.volumeRoutes,
 		Erasures: leader.ExpiredVolumes,
 		Problems: m.unverifiedProblems,

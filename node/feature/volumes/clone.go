@@ -235,8 +235,8 @@ func (m *Admin) awaitSources(ctx context.Context, v *storage.Volume) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, m.Config.Times().TTL)
 	defer cancel()
-	m.awaitVolume(ctx, v.Config.UUID, func(*storage.Volume) bool {
-		p := m.replicaView()
+	m.AwaitVolume(ctx, v.Config.UUID, func(*storage.Volume) bool {
+		p := m.ReplicaView()
 		isExpected := func(node string) bool {
 			record, _ := m.Record(node)
 			return record.Active() && !p.Leases[node].Renewed

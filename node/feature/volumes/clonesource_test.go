@@ -74,7 +74,7 @@ func TestDrainMovesAFillingCloneOnlyWithItsSource(t *testing.T) {
 				t.Error(err)
 			}
 		}()
-		requested := m.awaitVolume(ctx, id, func(v *storage.Volume) bool { return v.Config.Preferred == "n2" })
+		requested := m.AwaitVolume(ctx, id, func(v *storage.Volume) bool { return v.Config.Preferred == "n2" })
 		cancel()
 		<-done
 		return requested

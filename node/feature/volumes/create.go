@@ -82,7 +82,7 @@ func (m *Admin) create(ctx context.Context, who api.Principal, c *creation,
 		return nil, err
 	}
 	if v.State == storage.Ready {
-		m.awaitServed(ctx, v.Config.UUID)
+		m.AwaitServed(ctx, v.Config.UUID)
 		return v, nil
 	}
 	if err := m.waitVolume(ctx, v.Config.UUID, c.MinReplicas); err != nil || !v.IsReserved() {
@@ -248,7 +248,7 @@ var errRepeated = errors.New("the volume exists")
 
 // record places a new volume and records it in the cluster state.
 func (m *Admin) record(ctx context.Context, c *creation, command func(storage.NewVolume) fsm.Command) (*storage.Volume, error) {
-	if c.Tenant != "" && !m.tenantExists(c.Tenant) {
+	if c.Tenant != "" && !m.TenantExists(c.Tenant) {
 		return nil, tenantNotFound(c.Tenant)
 	}
 	if err := m.refuseLostName(ctx, c); err != nil {
@@ -267,6 +267,11 @@ func (m *Admin) record(ctx context.Context, c *creation, command func(storage.Ne
 		return nil, err
 	}
 	id := uuid.New()
+	if c.Reserved {
+		if err := m.keepDeleted(id.String(), c.Size, nodes); err != nil {
+			return nil, err
+		}
+	}
 	identity, err := storage.NewIdentity(id, rand.Reader)
 	if err != nil {
 		return nil, err
@@ -275,7 +280,7 @@ func (m *Admin) record(ctx context.Context, c *creation, command func(storage.Ne
 		LV: c.lv, Owner: c.Tenant, Labels: c.labels, Absent: absent, Encrypted: c.Encrypted, Source: c.source, Reserved: c.Reserved,
 		Config: replica.Config{UUID: id.String(), Size: c.Size, BlockSize: c.BlockSize, Epoch: 1, Primary: nodes[0],
 			ISR: nodes, Lineage: uuid.NewString(), MinInSync: storage.StoredMinInSync(c.MinInSync)}}
-	err = placement.RefuseLUN(m.replicaView(), c.target, &storage.Volume{Name: nv.Name, LV: nv.LV, Config: nv.Config})
+	err = placement.RefuseLUN(m.ReplicaView(), c.target, &storage.Volume{Name: nv.Name, LV: nv.LV, Config: nv.Config})
 	if err != nil {
 		return nil, err
 	}
@@ -397,7 +402,7 @@ func (m *Admin) creationWarning(p status.View, v *api.Volume) string {
 	case len(v.ISR) < len(v.Replicas):
 		state = syncWarning(v, status.Nodes(p))
 	}
-	if node := m.nodeWithoutDisk(); node != "" {
+	if node := m.NodeWithoutDisk(); node != "" {
 		state = warnings(state, "the data disk of "+node+" is not mounted, so a lost volume with this name would go unnoticed")
 	}
 	return warnings(state, m.thinWarning(v, 0), cacheWarning(v), voteWarning(VotersIn(p), len(v.Replicas)))

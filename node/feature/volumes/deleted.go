@@ -10,9 +10,12 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/internal/advice"
+	"github.com/blockhouse-san/blockhouse/internal/clusterformat"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
+	"github.com/blockhouse-san/blockhouse/node/core/leader"
+	"github.com/blockhouse-san/blockhouse/node/core/lease"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
 	"github.com/blockhouse-san/blockhouse/node/erasure"
 	"github.com/blockhouse-san/blockhouse/node/feature"
@@ -27,6 +30,7 @@ func (m *Admin) deletedRoutes(mux *httpapi.Router) {
 // undeleteHint returns the end of the response to a deletion, which explains how to undelete the
 // volume. It returns "" if the volume cannot be undeleted.
 func (m *Admin) undeleteHint(who api.Principal, id string) (text string) {
+	leases, format := m.Table.Leases(), m.Format()
 	m.Cluster().Read(func(v machines.View) {
 		if hidden := v.Storage.Shared().Volumes[id]; hidden != nil {
 			text = "; its snapshots remain under the volume name " + hidden.Name
@@ -36,13 +40,25 @@ func (m *Admin) undeleteHint(who api.Principal, id string) (text string) {
 			if who.Tenant != "" {
 				how = "an operator can undelete it"
 			}
-			text = "; until " + d.Kept.Until.Format(time.RFC3339) + " " + how + ": " + advice.Run("volume undelete %s", d.Name)
+			text = "; until " + d.Kept.Until.Format(time.RFC3339) + " " + how + ": " + advice.Run("volume recover %s --from %s", d.Name, id)
+			if !d.Kept.Until.IsZero() && mayLoseAllReplicas(d, leases, format) {
+				text += "; however, it may be erased within seconds, because its nodes are low on free space"
+			}
 			if v.Storage.Shared().CheckOriginKept(d) != nil {
 				text = "; it cannot be undeleted, because it was still reading from a snapshot that has been removed"
 			}
 		}
 	})
 	return text
+}
+
+// mayLoseAllReplicas reports whether the lack of space on the nodes of the deleted volume v may end its retention now.
+func mayLoseAllReplicas(v *storage.Volume, leases map[string]lease.Seen, format uint32) bool {
+	low := func(node string) bool { return leader.IsLowOnSpace(leases[node].Room) }
+	left := v.Clone()
+	left.Config.ISR = slices.DeleteFunc(left.Config.ISR, low)
+	return v.Store == "" && (len(left.Config.ISR) == 0 ||
+		slices.ContainsFunc(v.Config.Members(), func(n string) bool { return low(n) && (format < clusterformat.Recovery || !v.SurvivesWithout(n)) }))
 }
 
 // findDeleted returns the deleted volume with the given name or UUID. It returns an error if
@@ -84,8 +100,8 @@ func (m *Admin) volumeUndelete(ctx context.Context, who api.Principal, req api.N
 	if q.RequestID == "" {
 		q.RequestID = uuid.NewString()
 	}
-	if id := m.volumeOfRequest(q.RequestID); id != "" {
-		return m.recoveredVolume(ctx, id)
+	if id := m.VolumeOfRequest(q.RequestID); id != "" {
+		return m.RecoveredVolume(ctx, id)
 	}
 	d, err := m.findUndeletable(req.Name)
 	if err != nil {
@@ -99,23 +115,23 @@ func (m *Admin) volumeUndelete(ctx context.Context, who api.Principal, req api.N
 		}
 	}
 	if err := m.applyNamed(ctx, c, func(s *storage.Machine) error {
-		return checkNameOf(s, who, c.UUID, c.Name, d.Owner, advice.Run("volume undelete %s --as NAME", c.UUID))
+		return checkNameOf(s, who, c.UUID, c.Name, d.Owner, advice.Run("volume recover %s --from %s --as NAME", d.Name, c.UUID))
 	}); err != nil {
 		return api.Volume{}, err
 	}
-	return m.recoveredVolume(ctx, d.Config.UUID)
+	return m.RecoveredVolume(ctx, d.Config.UUID)
 }
 
-// volumeOfRequest returns the UUID of the volume that a request created or undeleted, or "" if
+// VolumeOfRequest returns the UUID of the volume that a request created or undeleted, or "" if
 // there is none.
-func (m *Admin) volumeOfRequest(request string) (id string) {
+func (m *Admin) VolumeOfRequest(request string) (id string) {
 	m.Cluster().Read(func(v machines.View) { id = v.Storage.Shared().MadeBy(request) })
 	return id
 }
 
-// awaitServed waits until the primary serves a volume, but at most for four lease periods. It leaves the
+// AwaitServed waits until the primary serves a volume, but at most for four lease periods. It leaves the
 // caller the last two seconds of ctx, because a view that is read after the deadline counts as stale.
-func (m *Admin) awaitServed(ctx context.Context, id string) {
+func (m *Admin) AwaitServed(ctx context.Context, id string) {
 	if deadline, limited := ctx.Deadline(); limited {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithDeadline(ctx, deadline.Add(-2*time.Second))
@@ -124,17 +140,17 @@ func (m *Admin) awaitServed(ctx context.Context, id string) {
 	for end := m.Clock.Now().Add(4 * m.Config.Times().TTL); m.Clock.Now() < end; {
 		var now storage.Volume
 		m.Cluster().Read(func(w machines.View) { now, _ = w.Storage.Volume(id) })
-		if m.served(id, now.Config.Primary) || m.Clock.Sleep(ctx, 20*time.Millisecond) != nil {
+		if m.Served(id, now.Config.Primary) || m.Clock.Sleep(ctx, 20*time.Millisecond) != nil {
 			return
 		}
 	}
 }
 
-// recoveredVolume returns the response for an undeleted or adopted volume, once the volume is
+// RecoveredVolume returns the response for an undeleted or adopted volume, once the volume is
 // served or the wait has timed out. If the replicas are unavailable, the request still succeeds,
 // with a warning that explains what the volume is waiting for.
-func (m *Admin) recoveredVolume(ctx context.Context, id string) (api.Volume, error) {
-	m.awaitServed(ctx, id)
+func (m *Admin) RecoveredVolume(ctx context.Context, id string) (api.Volume, error) {
+	m.AwaitServed(ctx, id)
 	a, err := status.Volume(m.View(ctx), id)
 	if err == nil && a.Health == api.HealthFaulted {
 		a.Warning = "the volume is not available yet: " + a.Cause

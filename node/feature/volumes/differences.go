@@ -18,7 +18,7 @@ import (
 func (m *Admin) awaitReports(ctx context.Context, v *storage.Volume) *storage.Volume {
 	ctx, cancel := context.WithTimeout(ctx, m.Config.Times().TTL)
 	defer cancel()
-	m.awaitVolume(ctx, v.Config.UUID, func(now *storage.Volume) bool {
+	m.AwaitVolume(ctx, v.Config.UUID, func(now *storage.Volume) bool {
 		leases := m.Table.Leases()
 		v = now
 		return !slices.ContainsFunc(now.Config.ISR, func(node string) bool {

@@ -123,7 +123,7 @@ func (m *Admin) drainNode(ctx context.Context, node string) (api.Done, error) {
 		paths.Assign(v, to)
 	}
 	for id, to := range moved {
-		if !m.awaitVolume(ctx, id, func(v *storage.Volume) bool { return v.Config.Primary != node }) {
+		if !m.AwaitVolume(ctx, id, func(v *storage.Volume) bool { return v.Config.Primary != node }) {
 			return api.Done{}, api.Errorf(api.CodeTimeout, "", "%s did not take over volume %s in time", to, vols[id].Name)
 		}
 	}

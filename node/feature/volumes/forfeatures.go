@@ -6,6 +6,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
+	"github.com/blockhouse-san/blockhouse/node/recovery"
 )
 
 // The methods in this file let the handlers of other features change volumes on behalf of the
@@ -45,4 +46,21 @@ func (m *Admin) ResizeVolume(ctx context.Context, who api.Principal, v *storage.
 func (m *Admin) DeleteVolume(ctx context.Context, who api.Principal, id string) (message string, err error) {
 	done, err := m.volumeDelete(ctx, who, api.VolumeDelete{Name: id})
 	return done.Message, err
+}
+
+// RecordAdoption commits the adoption of a volume, unless its name is taken or not allowed.
+func (m *Admin) RecordAdoption(ctx context.Context, who api.Principal, c storage.VolumeAdopt) error {
+	v := &c.Volume
+	if err := m.prepareEncryption(ctx, v); err != nil {
+		return err
+	}
+	return m.applyNamed(ctx, c, func(s *storage.Machine) error {
+		return checkName(s, who, v.Name, v.Owner, recovery.Command(v.Name, v.Config.UUID)+" --as NAME")
+	})
+}
+
+// Undelete restores the deleted or hidden volume with the given UUID under a name.
+func (m *Admin) Undelete(ctx context.Context, who api.Principal, id, name string) error {
+	_, err := m.volumeUndelete(ctx, who, api.Named[api.VolumeUndelete]{Name: id, Body: api.VolumeUndelete{As: name}})
+	return err
 }

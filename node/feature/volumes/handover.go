@@ -127,9 +127,9 @@ func (m *Admin) handOver(ctx context.Context, v *storage.Volume, q api.VolumeHan
 	}
 	wait, cancel := context.WithTimeout(ctx, 15*time.Second)
 	defer cancel()
-	arrived := func(x *storage.Volume) bool { return x.Config.Primary == q.To && m.served(x.Config.UUID, q.To) }
+	arrived := func(x *storage.Volume) bool { return x.Config.Primary == q.To && m.Served(x.Config.UUID, q.To) }
 	for _, x := range moving {
-		if !m.awaitVolume(wait, x.Config.UUID, arrived) {
+		if !m.AwaitVolume(wait, x.Config.UUID, arrived) {
 			return api.Done{}, m.cancelHandover(ctx, x, q)
 		}
 	}

@@ -34,7 +34,7 @@ func (m *Admin) listVolumes(ctx context.Context, who api.Principal, req api.Volu
 	if err != nil {
 		return api.List[api.Volume]{}, err
 	}
-	if req.Tenant != "" && !m.tenantExists(tenant) {
+	if req.Tenant != "" && !m.TenantExists(tenant) {
 		return api.List[api.Volume]{}, tenantNotFound(tenant)
 	}
 

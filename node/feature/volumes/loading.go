@@ -171,13 +171,13 @@ func loadProblems(p status.View) (out []api.Problem) {
 			Command: advice.Run("volume delete %s", v.Name)}
 		switch {
 		case v.AwaitsIdentity() && v.Loading.Damaged && v.Name == v.Request:
-			problem.Action = "to accept the lost ranges, repeat the restore with --in-place --skip-damaged; or run " +
+			problem.Action = "to accept the lost ranges, repeat the recovery from the backup with --skip-damaged; or run " +
 				advice.Run("volume accept %s", v.Name) + " to use the volume as a separate one; or delete it"
 		case v.Loading.State == storage.LoadFilled && v.Loading.Damaged:
 			problem.Action = "accept the volume and check its data, or run " + problem.Command
 			problem.Command = advice.Run("volume accept %s", v.Name)
 		case v.AwaitsIdentity():
-			problem.Action = "repeat the restore with --in-place, which uses this volume; or run " +
+			problem.Action = "repeat the recovery from the backup, which uses this volume; or run " +
 				advice.Run("volume accept %s", v.Name) + " to use it as a separate volume; or delete it"
 		case v.Loading.State == storage.LoadFilled:
 			problem.Action = "wait for the restore's job; if that has ended, give the volume to its hosts"

@@ -7,41 +7,63 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
-	"github.com/blockhouse-san/blockhouse/internal/advice"
+	"github.com/blockhouse-san/blockhouse/internal/env"
 	"github.com/blockhouse-san/blockhouse/node/core/backup"
 	"github.com/blockhouse-san/blockhouse/node/core/localnode"
+	"github.com/blockhouse-san/blockhouse/node/recovery"
 )
 
-// lostNamesTimeout is how long the creation of a volume waits for a node's list of lost volumes.
-const lostNamesTimeout = 2 * time.Second
+// strayTimeout is how long Strays waits for a node.
+const strayTimeout = 2 * time.Second
 
-// lostNames caches the names of the lost volumes on each node, so that the creation of a volume
+// tidyTime is how long a node counts as tidy, because an administrator may mount another disk.
+const tidyTime = 5 * time.Minute
+
+// tidyNodes remembers the nodes that have no replica of an unrecorded volume, so that the creation of a volume
 // usually queries no node. A replica loses its record only while its node is outside the cluster.
-type lostNames struct {
+type tidyNodes struct {
 	mu     sync.Mutex
-	byNode map[string]lostNamesOfNode
+	byNode map[string]tidyNode
 }
 
-type lostNamesOfNode struct {
+type tidyNode struct {
 	life, incarnation uint64 // of the cluster and of the node
-	names             []string
+	at                env.Boot
 }
 
-// excludes reports whether node is known to have no lost volume with this name.
-func (l *lostNames) excludes(node string, now lostNamesOfNode, name string) bool {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	known, ok := l.byNode[node]
-	return ok && known.life == now.life && known.incarnation == now.incarnation && !slices.Contains(known.names, name)
+func (t *tidyNodes) has(node string, now tidyNode) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	was, ok := t.byNode[node]
+	return ok && was.life == now.life && was.incarnation == now.incarnation && now.at.Sub(was.at) < tidyTime
 }
 
-func (l *lostNames) store(node string, now lostNamesOfNode) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if l.byNode == nil {
-		l.byNode = map[string]lostNamesOfNode{}
+func (t *tidyNodes) add(node string, now tidyNode) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.byNode == nil {
+		t.byNode = map[string]tidyNode{}
 	}
-	l.byNode[node] = now
+	t.byNode[node] = now
+}
+
+// Strays returns the replicas of unrecorded volumes on the nodes that respond quickly, by node and UUID.
+func (m *Admin) Strays(ctx context.Context) map[string]map[string]backup.Stray {
+	ctx, cancel := context.WithTimeout(ctx, strayTimeout)
+	defer cancel()
+	current := map[string]tidyNode{}
+	ask := slices.DeleteFunc(m.StoragePeers(), func(p localnode.Peer) bool {
+		member, _ := m.Record(p.Name)
+		current[p.Name] = tidyNode{m.Life(), member.Incarnation, m.Clock.Now()}
+		return m.tidy.has(p.Name, current[p.Name])
+	})
+	found := localnode.AskAll(ask, func(p localnode.Peer) (map[string]backup.Stray, error) { return m.StraysOn(ctx, p) })
+	for node, strays := range found {
+		if len(strays) == 0 {
+			m.tidy.add(node, current[node])
+		}
+	}
+	return found
 }
 
 // refuseLostName returns an error if a node that responds has the data of a lost volume with the name
@@ -51,31 +73,13 @@ func (m *Admin) refuseLostName(ctx context.Context, c *creation) error {
 	if c.Store != "" || c.loaded {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, lostNamesTimeout)
-	defer cancel()
-	current := map[string]lostNamesOfNode{}
-	ask := slices.DeleteFunc(m.storagePeers(), func(p localnode.Peer) bool {
-		member, _ := m.Record(p.Name)
-		current[p.Name] = lostNamesOfNode{life: m.Life(), incarnation: member.Incarnation}
-		return m.lost.excludes(p.Name, current[p.Name], c.Name)
-	})
-	found := false
-	for node, strays := range localnode.AskAll(ask, func(p localnode.Peer) (map[string]backup.Stray, error) {
-		return m.straysOn(ctx, p)
-	}) {
-		entry := current[node]
+	for _, strays := range m.Strays(ctx) {
 		for _, s := range strays {
-			if view := s.Label.Source != nil && s.Label.Source.ReadOnly; s.Error == "" && s.Label.Loading == "" && !view {
-				entry.names = append(entry.names, s.Label.Name)
+			if s.HasData() && c.Name != "" && s.Label.Name == c.Name {
+				return api.Errorf(api.CodeRefused, recovery.ListCommand(c.Name)+", as an administrator; with --from and --as NAME, that frees the name",
+					"create volume %s: the nodes still have the data of a volume with this name, whose record was lost", c.Name)
 			}
 		}
-		m.lost.store(node, entry)
-		found = found || c.Name != "" && slices.Contains(entry.names, c.Name)
 	}
-	if !found {
-		return nil
-	}
-	return api.Errorf(api.CodeRefused, advice.Run("volume adopt %s", c.Name)+
-		", as an administrator; with --as NAME, that frees the name",
-		"create volume %s: the nodes still have the data of a volume with this name, whose record was lost", c.Name)
+	return nil
 }

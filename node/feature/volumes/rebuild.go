@@ -8,7 +8,6 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/internal/advice"
-	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
 )
@@ -111,46 +110,4 @@ func (m *Admin) rebuildFromReport(ctx context.Context, v *storage.Volume, node s
 	}
 	_, err := m.RebuildRecord(ctx, v, storage.OnRestore, facts)
 	return m.Cluster().Index(), err
-}
-
-// rebuildForPromotion rebuilds the record from the replica that c is about to promote, and completes
-// c. A node that does not respond reports a newer replica when it opens that replica.
-func (m *Admin) rebuildForPromotion(ctx context.Context, c *storage.VolumeForce) error {
-	var v storage.Volume
-	var possible bool
-	m.Cluster().Read(func(view machines.View) {
-		v, _ = view.Storage.Volume(c.UUID)
-		possible = view.Storage.CheckForce(c) == nil
-	})
-	if !possible || v.Reaches() {
-		return nil // Apply reports the obstacle
-	}
-	c.Lossless, c.Detach = m.hasFlushedWrites(&v, c.Node), m.isOutdated(&v, c.Node)
-	query, cancel := context.WithTimeout(ctx, reportTimeout)
-	defer cancel()
-	seen, _ := m.replicasOn(query, c.Node, map[string]bool{c.UUID: v.Store == ""})
-	facts := seen[c.UUID].Facts()
-	now, err := m.RebuildRecord(ctx, &v, storage.OnRestore, facts)
-	if err != nil {
-		return err
-	}
-	// Any other change since the operator's decision still fails the promotion.
-	if v.OlderThan(storage.ReplicaFacts{Size: facts.Size}) {
-		c.Epoch++
-	}
-	if now.Config.MinInSync != v.Config.MinInSync {
-		c.Epoch++
-	}
-	return nil
-}
-
-// partialRollbackAdvice returns what an operator must do if the promoted replica of the volume with
-// the UUID id is withheld, or "".
-func (m *Admin) partialRollbackAdvice(id string) string {
-	v := m.Storage().Volumes[id]
-	if v == nil || v.Rollback == nil || !v.Rollback.Partial {
-		return ""
-	}
-	return "; it has only a part of a rollback, so hosts cannot use the volume until you run " +
-		advice.Run("snapshot rollback %s --resume", v.Name)
 }

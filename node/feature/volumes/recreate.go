@@ -22,13 +22,6 @@ import (
 // eraseTime is how long recreateReplica waits for a node to erase the remains of a replica.
 const eraseTime = 20 * time.Second
 
-// replicaIsBroken reports whether the replica on node is out of sync and, according to the node,
-// cannot be opened or has a failing disk.
-func (m *Admin) replicaIsBroken(v *storage.Volume, node string) bool {
-	r := m.Table.Leases()[node].Report(v.Config.UUID)
-	return v.Config.Other(node) != nil && r != nil && (r.State == "error" || r.State == "failed")
-}
-
 // recreateReplica replaces an unusable replica with a new one on the same node, for example after a
 // disk replacement. It removes the old replica first, because a missing backing store is never
 // recreated while the record shows that it holds data.
@@ -62,7 +55,7 @@ func (m *Admin) recreateReplica(ctx context.Context, who api.Principal, v *stora
 	limited, cancel := context.WithTimeout(ctx, eraseTime)
 	defer cancel()
 	again := advice.Run("volume replica add %s %s", v.Name, node)
-	if !m.awaitVolume(limited, v.Config.UUID, func(x *storage.Volume) bool { return x.Dropped[node] == 0 }) {
+	if !m.AwaitVolume(limited, v.Config.UUID, func(x *storage.Volume) bool { return x.Dropped[node] == 0 }) {
 		return api.Done{}, api.Errorf(api.CodeTimeout, again, "node %s has not erased its old replica of volume %s yet", node, v.Name)
 	}
 	res, err := m.Apply(ctx, storage.ReplicaAdd{Request: uuid.NewString(), UUID: v.Config.UUID, Node: node,

@@ -8,7 +8,6 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/blockhouse-san/blockhouse/api"
-	"github.com/blockhouse-san/blockhouse/block/replica/core"
 	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
@@ -21,11 +20,11 @@ import (
 // refuseNeeded waits briefly until the replica on node is known to be dispensable, and returns an error
 // otherwise. A node that was just admitted has not yet reported the state of its replica.
 func (m *Admin) refuseNeeded(ctx context.Context, v *storage.Volume, node string) error {
-	heard, cancel := context.WithTimeout(ctx, reportTimeout)
+	heard, cancel := context.WithTimeout(ctx, ReportTimeout)
 	defer cancel()
 	var spare bool
 	var stuck error
-	m.awaitVolume(heard, v.Config.UUID, func(now *storage.Volume) bool {
+	m.AwaitVolume(heard, v.Config.UUID, func(now *storage.Volume) bool {
 		v, spare = now, m.isDispensable(now, node)
 		if !spare && v.Config.InSync(node) {
 			stuck = m.refuseStuck(ctx, v)
@@ -72,7 +71,7 @@ func (m *Admin) eraseDispensable(ctx context.Context, v *storage.Volume, node st
 
 func (m *Admin) neededError(v *storage.Volume, node string) error {
 	next := advice.Run("volume status %s", v.Name)
-	if status.HasLastSourceData(m.replicaView(), v, node) {
+	if status.HasLastSourceData(m.ReplicaView(), v, node) {
 		return api.Errorf(api.CodeRefused, "clusteradm status", "cannot remove the replica: the source of clone %s is not available, "+
 			"and only the replica on %s has finished copying it. Bring the source back online, "+
 			"or move the replica with %s; if %[2]s is permanently lost, run %[4]s",
@@ -87,32 +86,9 @@ func (m *Admin) neededError(v *storage.Volume, node string) error {
 		"if %[2]s is permanently lost, run %s", v.Name, node, advice.Run("node replace %s", node))
 }
 
-// isDispensable reports whether it is certain that no replica is waiting for the replica on node to
-// return, and that this replica is not the best one that remains.
+// isDispensable reports whether the replica on node may be removed.
 func (m *Admin) isDispensable(v *storage.Volume, node string) bool {
-	c, p := &v.Config, m.replicaView()
-	x := status.ReplicaStatesOf(p, c)
-	hasPrimary := slices.Contains(x.Able, c.Primary)
-	switch {
-	case v.State != storage.Ready || !slices.Contains(c.Members(), node):
-		return true
-	case status.HasLastSourceData(p, v, node):
-		return false
-	case !c.InSync(node):
-		// A broken replica must not block the copy from a primary whose disk is failing.
-		r := p.Leases[c.Primary].Report(c.UUID)
-		serves := hasPrimary && r != nil && r.Replica != nil && r.Replica.Role == core.Serving
-		return status.IsSuperseded(p, v, node) || serves && m.replicaIsBroken(v, node)
-	case len(c.ISR) == 1:
-		return true // the state machine protects the last in-sync replica
-	case x.Stuck():
-		return slices.Contains(x.Waiting, node) && slices.ContainsFunc(x.Waiting, func(n string) bool {
-			r := p.Leases[n].Report(c.UUID)
-			if n == node {
-				return r != nil && r.Unfilled
-			}
-			return isIntact(r)
-		})
-	}
-	return hasPrimary && m.served(c.UUID, c.Primary)
+	p := m.ReplicaView()
+	hasReplica := v.State == storage.Ready && slices.Contains(v.Config.Members(), node)
+	return p.Assess(v).MayRemove(node) && !(hasReplica && status.HasLastSourceData(p, v, node))
 }

@@ -8,6 +8,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/block/replica/core"
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
+	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
+	"github.com/blockhouse-san/blockhouse/node/feature/featuretest"
 	"github.com/blockhouse-san/blockhouse/node/ipc"
 )
 
@@ -15,7 +17,8 @@ import (
 func onlyN1InSync(t *testing.T) (*Admin, *storage.Volume, func(node string, r ipc.VolumeReport)) {
 	t.Helper()
 	m, v, says := threeCopies(t)
-	v, err := m.shrinkInSyncSet(t.Context(), &v, replica.Narrow(&v.Config, "n1", []string{"n1"}))
+	v, err := httpapi.Value[storage.Volume](m.Apply(t.Context(), storage.VolumeCAS{Request: "narrow", Epoch: v.Config.Epoch,
+		Config: replica.Narrow(&v.Config, "n1", []string{"n1"}), By: "n1"}))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -106,4 +109,10 @@ func TestAwaitedReplicaIsNotRemoved(t *testing.T) {
 			}
 		})
 	}
+}
+
+func threeCopies(t *testing.T, dead ...string) (*Admin, storage.Volume, func(node string, r ipc.VolumeReport)) {
+	t.Helper()
+	deps, v, says := featuretest.ThreeReplicas(t, dead...)
+	return &Admin{Deps: deps}, v, says
 }

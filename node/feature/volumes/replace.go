@@ -14,7 +14,6 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
-	"github.com/blockhouse-san/blockhouse/node/core/backup"
 	corejob "github.com/blockhouse-san/blockhouse/node/core/job"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
 	"github.com/blockhouse-san/blockhouse/node/ipc"
@@ -120,31 +119,4 @@ func (m *Admin) FinishReplace(ctx context.Context, c storage.VolumeReplace) erro
 		}
 	}
 	return m.FinishLoad(ctx, c.Kept.By)
-}
-
-// identityRival returns the name of a volume that has the better claim to the identity of the lost volume l,
-// or "". The label of a replica that was offline during a replacement still has the old identity.
-func identityRival(s *storage.State, l *lostVolume, others []lostVolume) string {
-	id := l.newest.Label.Identity
-	for _, list := range []map[string]*storage.Volume{s.Volumes, s.Deleted} {
-		for _, v := range list {
-			if v.Identity.NAA == id.NAA && (v.Identity.UUID != "" || id.UUID != "") || id.NAA == "" && v.Identity.UUID == l.UUID {
-				return v.Name
-			}
-		}
-	}
-	for _, other := range others {
-		if label := other.newest.Label; label.Identity.NAA == id.NAA && label.Identity.UUID != "" &&
-			labelRevision(other.newest) > labelRevision(l.newest) {
-			return other.UUID
-		}
-	}
-	return ""
-}
-
-func labelRevision(s backup.Stray) uint64 {
-	if s.Label.State == nil {
-		return 0
-	}
-	return s.Label.State.Revision
 }

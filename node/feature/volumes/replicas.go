@@ -35,18 +35,17 @@ const (
 
 // replicaRoutes registers the handlers for replicated volumes.
 func (m *Admin) replicaRoutes(mux *httpapi.Router) {
-	httpapi.Change(mux, api.RouteHandOverVolume, ofVolume(m, m.volumeHandover))
+	httpapi.Change(mux, api.RouteHandOverVolume, OfVolume(m, m.volumeHandover))
 	httpapi.Change(mux, api.RouteAddReplica, m.addReplica)
 	httpapi.Change(mux, api.RouteRemoveReplica, m.replicaRemove)
-	httpapi.Change(mux, api.RouteResizeVolume, ofVolume(m, m.volumeResize))
-	httpapi.Change(mux, api.RouteSetVolumeSettings, ofVolume(m, m.volumeSet))
-	httpapi.Change(mux, api.RouteLimitVolume, ofVolume(m, m.volumeLimit))
-	httpapi.Change(mux, api.RouteSetVolumeCache, ofVolume(m, m.volumeCache))
-	httpapi.Change(mux, api.RouteReserveVolume, ofVolume(m, m.volumeReserve))
-	httpapi.Change(mux, api.RouteSetMinInSync, ofVolume(m, m.volumeMinInSync))
-	httpapi.Change(mux, api.RouteForcePromote, ofVolume(m, m.volumeForce))
-	httpapi.Change(mux, api.RouteVerifyVolume, ofVolume(m, m.volumeVerify))
-	httpapi.Change(mux, api.RouteScrubVolume, ofVolume(m, m.volumeScrub))
+	httpapi.Change(mux, api.RouteResizeVolume, OfVolume(m, m.volumeResize))
+	httpapi.Change(mux, api.RouteSetVolumeSettings, OfVolume(m, m.volumeSet))
+	httpapi.Change(mux, api.RouteLimitVolume, OfVolume(m, m.volumeLimit))
+	httpapi.Change(mux, api.RouteSetVolumeCache, OfVolume(m, m.volumeCache))
+	httpapi.Change(mux, api.RouteReserveVolume, OfVolume(m, m.volumeReserve))
+	httpapi.Change(mux, api.RouteSetMinInSync, OfVolume(m, m.volumeMinInSync))
+	httpapi.Change(mux, api.RouteVerifyVolume, OfVolume(m, m.volumeVerify))
+	httpapi.Change(mux, api.RouteScrubVolume, OfVolume(m, m.volumeScrub))
 	httpapi.Change(mux, routeDrain, m.DrainHandler)
 	// These routes are handled locally and are not forwarded to the leader.
 	httpapi.Direct(mux, routeStoreProbe, m.storeProbeHandler)
@@ -54,8 +53,8 @@ func (m *Admin) replicaRoutes(mux *httpapi.Router) {
 	httpapi.Direct(mux, routeScrub, m.scrubHandler)
 }
 
-// ofVolume returns a handler that calls h with the volume that the path of the request names.
-func ofVolume[B, R any](m *Admin,
+// OfVolume returns a handler that calls h with the volume that the path of the request names.
+func OfVolume[B, R any](m *Admin,
 	h func(ctx context.Context, who api.Principal, v *storage.Volume, q B) (R, error)) httpapi.Func[api.Named[B], R] {
 	return func(ctx context.Context, who api.Principal, req api.Named[B]) (none R, _ error) {
 		v, err := m.findVolume(who, req.Name)
@@ -74,9 +73,9 @@ func (m *Admin) addReplica(ctx context.Context, who api.Principal, req api.Repli
 	return m.replicaAdd(ctx, who, &v, req.Body, req.DiscardSnapshots)
 }
 
-// awaitVolume waits until ok returns true for the volume's record. It returns false if the volume
+// AwaitVolume waits until ok returns true for the volume's record. It returns false if the volume
 // does not exist or ctx is done.
-func (m *Admin) awaitVolume(ctx context.Context, id string, ok func(v *storage.Volume) bool) bool {
+func (m *Admin) AwaitVolume(ctx context.Context, id string, ok func(v *storage.Volume) bool) bool {
 	for {
 		_, _, next := m.Cluster().Changed()
 		var v storage.Volume
@@ -108,7 +107,7 @@ func (m *Admin) replicaAdd(ctx context.Context, who api.Principal, v *storage.Vo
 	if by := v.Replacing[q.Replaces]; by != "" {
 		text := fmt.Sprintf("the replica of volume %s on %s is already being replaced by one on %s", v.Name, q.Replaces, by)
 		record, _ := m.Record(by)
-		works := record.Active() && !m.replicaIsBroken(v, by)
+		works := record.Active() && !m.Assess(v).IsBroken(by)
 		if !works {
 			text += ", which is down or cannot use its replica"
 		}
@@ -125,13 +124,13 @@ func (m *Admin) replicaAdd(ctx context.Context, who api.Principal, v *storage.Vo
 		return api.Done{}, api.Errorf(api.CodeRefused, w.Next,
 			"add a replica of volume %s: %s; a copy of the wrong replica would outvote the correct one", v.Name, w.Cause)
 	}
-	if q.Node != "" && q.Node == q.Replaces && m.replicaIsBroken(v, q.Node) {
+	if q.Node != "" && q.Node == q.Replaces && m.Assess(v).IsBroken(q.Node) {
 		return m.recreateReplica(ctx, who, v, spots, q.Node, discard)
 	}
 	if q.Node == "" {
 		node, err := placement.ChooseAnother(m.Lead.Paths().ForReplica(v, spots), v, q.Replaces)
 		switch {
-		case err != nil && q.Replaces != "" && m.replicaIsBroken(v, q.Replaces):
+		case err != nil && q.Replaces != "" && m.Assess(v).IsBroken(q.Replaces):
 			return m.recreateReplica(ctx, who, v, spots, q.Replaces, discard)
 		case err != nil && api.AsError(err).Code == api.CodeRefused:
 			return api.Done{}, err // the online nodes have no space for the replica
@@ -147,6 +146,11 @@ func (m *Admin) replicaAdd(ctx context.Context, who api.Principal, v *storage.Vo
 	if err := cmp.Or(placement.TooLarge(spots, []string{q.Node}, v.Config.Size), placement.RefuseEvacuating(spots, q.Node),
 		checkReplicaAdd(v, q), placement.RefuseUnreservable(spots, v, q.Node)); err != nil {
 		return api.Done{}, err
+	}
+	if v.IsReserved() {
+		if err := m.keepDeleted(v.Config.UUID, v.ReservedSize(), []string{q.Node}); err != nil {
+			return api.Done{}, err
+		}
 	}
 	if old := unfinishedReplacement(v, q.Replaces); old != "" {
 		if !slices.ContainsFunc(spots, func(s placement.StorageNode) bool { return s.Node == q.Node }) ||

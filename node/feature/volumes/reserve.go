@@ -8,6 +8,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
+	"github.com/blockhouse-san/blockhouse/node/core/leader"
 	"github.com/blockhouse-san/blockhouse/node/ipc"
 )
 
@@ -67,11 +68,32 @@ func (m *Admin) reserve(ctx context.Context, id string, size int64) error {
 	if was == nil {
 		return api.Errorf(api.CodeNotFound, "clusteradm volume list", "the volume was deleted in the meantime")
 	}
+	if size > was.Reserve.Bytes {
+		if err := m.keepDeleted(id, size, was.Config.Members()); err != nil {
+			return err
+		}
+	}
 	err = m.applyReserve(ctx, id, size)
 	if err != nil && size > 0 && size != was.Reserve.Bytes && api.AsError(err).Code == api.CodeRefused {
 		_ = m.applyReserve(ctx, id, was.Reserve.Bytes) // status reports a reservation that remains unmet
 	}
 	return err
+}
+
+// keepDeleted returns an error if a reservation of size bytes for the volume id would make one of the nodes erase a
+// deleted volume.
+func (m *Admin) keepDeleted(id string, size int64, nodes []string) error {
+	leases := m.Table.Leases()
+	for _, node := range nodes {
+		missing := size
+		if r := leases[node].Report(id); r != nil {
+			missing -= r.Allocated
+		}
+		if err := leader.RefuseReservation(m.Storage(), node, leases[node].Room, missing); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 func (m *Admin) applyReserve(ctx context.Context, id string, size int64) error {
@@ -85,7 +107,7 @@ func (m *Admin) applyReserve(ctx context.Context, id string, size int64) error {
 // awaitReserve returns when every running replica has adjusted its space to the record v, or one of
 // them has failed to.
 func (m *Admin) awaitReserve(ctx context.Context, v *storage.Volume) (err error) {
-	done := m.awaitVolume(ctx, v.Config.UUID, func(now *storage.Volume) bool {
+	done := m.AwaitVolume(ctx, v.Config.UUID, func(now *storage.Volume) bool {
 		leases, all := m.Table.Leases(), true
 		for _, node := range now.Config.Members() {
 			l := leases[node]

@@ -44,7 +44,7 @@ func (m *Admin) volumeResize(ctx context.Context, who api.Principal, v *storage.
 	}
 
 	var now storage.Volume
-	there := m.awaitVolume(ctx, v.Config.UUID, func(x *storage.Volume) bool {
+	there := m.AwaitVolume(ctx, v.Config.UUID, func(x *storage.Volume) bool {
 		now = *x
 		return x.Config.Size >= q.Size || x.Config.Want != q.Size
 	})

@@ -91,7 +91,7 @@ func (m *Admin) volumeVerify(ctx context.Context, who api.Principal, v *storage.
 	case err != nil:
 	case len(losers) > 0:
 		done.Message += fmt.Sprintf("; the replica on %s was set aside and is being rebuilt from %s; "+
-			"to list it, run clusteradm volume adopt",
+			"to list it, run clusteradm volume recover",
 			strings.Join(losers, " and on "), q.From)
 	case q.From != "":
 		done.Message += "; if it reports a difference, repeat this command to set the other replicas aside"

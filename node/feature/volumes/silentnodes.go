@@ -15,7 +15,7 @@ const responseTimeout = 2 * time.Second
 func (m *Admin) responds(ctx context.Context, node string) bool {
 	ctx, cancel := context.WithTimeout(ctx, responseTimeout)
 	defer cancel()
-	_, err := m.replicasOn(ctx, node, map[string]bool{})
+	_, err := m.ReplicasOn(ctx, node, map[string]bool{})
 	return err == nil
 }
 

@@ -170,8 +170,8 @@ func voteWarning(s *api.Status, replicas int) string {
 		"or set up an arbiter (clusteradm quorum two-node)", replicas, len(q.Voters))
 }
 
-// served reports whether the primary has reported that it is serving the volume.
-func (m *Admin) served(id, primary string) bool {
+// Served reports whether the primary has reported that it is serving the volume.
+func (m *Admin) Served(id, primary string) bool {
 	r := m.Table.Leases()[primary].Report(id)
 	return r != nil && r.State == "serving"
 }
@@ -187,7 +187,7 @@ func (m *Admin) waitVolume(ctx context.Context, id string, atLeast int) error {
 		switch {
 		case !ok:
 			return api.Errorf(api.CodeNotFound, "clusteradm volume list", "the volume was deleted while it was being created")
-		case v.State == storage.Ready && m.served(v.Config.UUID, v.Config.Primary):
+		case v.State == storage.Ready && m.Served(v.Config.UUID, v.Config.Primary):
 			return nil
 		case atLeast > 0 && v.ReadyWith(atLeast):
 			if _, err := m.Apply(ctx, storage.VolumeReady{UUID: id, Epoch: v.Config.Epoch, AtLeast: atLeast}); err != nil {
@@ -262,14 +262,14 @@ func (m *Admin) volumeRoutes(mux *httpapi.Router) {
 	httpapi.Read(mux, api.RouteGetCapacity, m.capacity)
 	httpapi.Read(mux, api.RouteGetDefaults, m.showDefaults)
 	httpapi.Change(mux, api.RouteSetDefaults, m.setDefaults)
-	httpapi.Change(mux, api.RouteLabelVolume, Queued(m, ofVolume(m, m.volumeLabels)))
-	httpapi.Change(mux, api.RouteRenameVolume, Queued(m, ofVolume(m, m.volumeRename)))
+	httpapi.Change(mux, api.RouteLabelVolume, Queued(m, OfVolume(m, m.volumeLabels)))
+	httpapi.Change(mux, api.RouteRenameVolume, Queued(m, OfVolume(m, m.volumeRename)))
 	httpapi.Read(mux, api.RouteGetVolume, m.getVolume)
 	httpapi.Change(mux, api.RouteCreateVolume, Queued(m, m.volumeCreate))
 	httpapi.Change(mux, api.RouteDeleteVolume, Queued(m, m.volumeDelete))
 	m.replicaRoutes(mux)
 	m.deletedRoutes(mux)
-	m.lostRoutes(mux)
+	m.replicaFileRoutes(mux)
 }
 
 // thinWarning returns the result of placement.ThinWarning for a volume that is stored in its nodes'

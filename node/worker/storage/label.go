@@ -13,7 +13,9 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/blockhouse-san/blockhouse/block/replica/core"
 	"github.com/blockhouse-san/blockhouse/block/replica/meta"
+	"github.com/blockhouse-san/blockhouse/internal/clusterformat"
 	"github.com/blockhouse-san/blockhouse/internal/durable"
 	fsmstorage "github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/ipc"
@@ -90,15 +92,29 @@ func (e *oldRecordError) Error() string {
 		"which is opened as soon as the leader has recorded its size and settings", e.volume, e.facts.Size)
 }
 
+// aheadError reports that a replica stays closed, because it has stored a configuration that its record has never had.
+type aheadError struct{ stored core.Config }
+
+func (e *aheadError) Error() string {
+	return fmt.Sprintf("the cluster state is older than this replica, which has reached epoch %d", e.stored.Epoch)
+}
+
 // checkRecord returns the size in the metadata of a closed, in-sync replica. It returns an
-// *oldRecordError if the replica is newer than its record (SAFETY §6.20).
+// *oldRecordError if the replica is newer than its record (SAFETY §6.20), and an *aheadError for any
+// replica that proves a rollback of the cluster state (SAFETY §6.26).
 func (w *worker) checkRecord(want *desired, rec *fsmstorage.Volume) (size int64, err error) {
-	if rec.State != fsmstorage.Ready || rec.Reaches() || !rec.Config.InSync(want.node) {
+	if rec.State != fsmstorage.Ready || rec.Reaches() {
 		return 0, nil
 	}
 	id := rec.Config.UUID
 	known, _ := meta.Peek(w.files().replicaPath(id), id) // opening the replica reports an error
-	file, _ := os.ReadFile(w.files().labelPath(id))      // a replica may have no label
+	if rec.IsBehind(&known) && w.reps.format.Load() >= clusterformat.Recovery && isMissing(w.files().discardedMarkPath(id)) {
+		return 0, &aheadError{known}
+	}
+	if !rec.Config.InSync(want.node) {
+		return 0, nil
+	}
+	file, _ := os.ReadFile(w.files().labelPath(id)) // a replica may have no label
 	facts := fsmstorage.ReplicaFacts{Size: known.Size, Label: labelState(file)}
 	if rec.Unproven() {
 		facts = facts.WithoutRollback()
@@ -111,6 +127,9 @@ func (w *worker) checkRecord(want *desired, rec *fsmstorage.Volume) (size int64,
 
 // reportOldRecord sends the leader the facts for which a replica stays closed, if there are any.
 func (w *worker) reportOldRecord(ctx context.Context, v *volume, rec *fsmstorage.Volume) {
+	if ahead, ok := errors.AsType[*aheadError](v.err); ok && rec.IsBehind(&ahead.stored) {
+		w.request(ctx, v, ipc.VolumeAhead, ipc.VolumeRequest{UUID: v.uuid, Epoch: rec.Config.Epoch, Config: &ahead.stored})
+	}
 	old, ok := errors.AsType[*oldRecordError](v.err)
 	if !ok || !rec.OlderThan(old.facts) {
 		return

@@ -35,7 +35,7 @@ func (f volumeFiles) endRebuild(uuid string) error {
 }
 
 var errUnfilled = errors.New("the replica was created for a resync that has not finished, and no other replica is in sync; " +
-	"promote another replica, or look for a set-aside replica with clusteradm volume adopt")
+	"promote another replica, or look for a spare copy with clusteradm volume recover")
 
 // checkFilled updates the mark before the replica on node is opened. It returns an error if the replica
 // would serve although it is unfilled.

@@ -284,7 +284,8 @@ func (w *worker) dropVolumes(ctx context.Context, want *desired) {
 		v.dropped = true
 		w.forgetReservations(id)
 	}
-	w.eraseDropped(ctx, want)
+	w.eraseDropped(ctx, want, want.storage.Volumes)
+	w.eraseDropped(ctx, want, want.storage.Deleted)
 	for id, g := range want.storage.Gone {
 		if !slices.Contains(g.Members, want.node) || w.erased[id] || w.vols[id] != nil {
 			continue
@@ -299,8 +300,8 @@ func (w *worker) dropVolumes(ctx context.Context, want *desired) {
 
 // eraseDropped erases the replicas that were removed from this node and reports the erasure. Until
 // then, the node is not given a new replica of that volume.
-func (w *worker) eraseDropped(ctx context.Context, want *desired) {
-	for id, rec := range want.storage.Volumes {
+func (w *worker) eraseDropped(ctx context.Context, want *desired, records map[string]*fsmstorage.Volume) {
+	for id, rec := range records {
 		at := rec.Dropped[want.node]
 		if at == 0 || w.vols[id] != nil && !rec.Reaches() {
 			continue

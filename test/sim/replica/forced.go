@@ -4,7 +4,9 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/block/replica"
-	"github.com/blockhouse-san/blockhouse/block/replica/core"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
+	"github.com/blockhouse-san/blockhouse/node/ipc"
+	"github.com/blockhouse-san/blockhouse/node/recovery"
 )
 
 // force configures a run in which an operator abandons replicas.
@@ -32,8 +34,8 @@ func (c *cluster) forceLoop() {
 	})
 }
 
-// giveUp simulates the leader's handling of the operator's command (node/feature/volumes). It does
-// nothing unless every running in-sync replica is suspended.
+// giveUp simulates the leader after the operator has confirmed that a node is off (node/feature/volumerecovery). It
+// does nothing unless every running in-sync replica is suspended.
 func (c *cluster) giveUp(away *node) {
 	l := &c.log
 	if away.on || !l.rec.InSync(away.name) {
@@ -43,26 +45,33 @@ func (c *cluster) giveUp(away *node) {
 		l.alive[away.name] = ""
 		l.changed()
 	}
-	var waiting []string
-	for _, n := range c.nodes {
-		switch {
-		case !l.rec.InSync(n.name) || l.alive[n.name] == "":
-		case n.proc == nil || n.proc.inc != l.alive[n.name] || n.proc.m.Role() != core.Suspended:
-			return
-		default:
-			waiting = append(waiting, n.name)
-		}
-	}
-	if len(waiting) == 0 {
+	a := recovery.Assess(&storage.Volume{State: storage.Ready, Config: l.rec}, func(name string) recovery.Node {
+		return c.evidence(c.find(name), away)
+	})
+	x := a.States()
+	if len(x.Waiting) == 0 || len(x.Waiting)+len(x.Dead) < len(l.rec.ISR) {
 		return
 	}
-
-	primary := waiting[c.r.IntN(len(waiting))]
-	next := replica.GiveUp(&l.rec, primary, func(n string) bool { return l.alive[n] == "" })
-	for _, n := range waiting {
+	primary, by := x.Waiting[c.r.IntN(len(x.Waiting))], "the leader"
+	next, automatic := a.AfterPowerCut()
+	if !automatic {
+		next, by = a.WithoutLost(primary, x.Dead), "the operator"
+	}
+	for _, n := range x.Waiting {
 		c.check("a running replica is never abandoned", next.InSync(n), "%s runs and is in sync; epoch %d has %v",
 			n, next.Epoch, next.ISR)
 	}
-	c.logf("the operator abandons %s: %+v", away.name, next)
+	c.logf("%s abandons %s: %+v", by, away.name, next)
 	l.commit(next, "operator")
+}
+
+// evidence returns what the leader knows about n, while away is confirmed to be off.
+func (c *cluster) evidence(n, away *node) recovery.Node {
+	worker := c.log.alive[n.name]
+	if worker == "" || n.proc == nil || n.proc.inc != worker {
+		return recovery.Node{Dead: worker == "", Reset: n == away}
+	}
+	s := n.proc.m.State()
+	return recovery.Node{Online: true, Report: &ipc.VolumeReport{Replica: &replica.State{Role: s.Role,
+		Suspect: s.Suspect, Blank: s.Blank, Partial: s.Partial, Failed: s.Failed, Commit: s.Commit}}}
 }

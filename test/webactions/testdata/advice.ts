@@ -9,6 +9,14 @@ const documents: Record<string, object> = {
   "/v1/fence": { items: [] },
   "/v1/fence/history": { items: [{ node: "n3", epoch: 9 }, { node: "n2", epoch: 8 }] },
   "/v1/credentials": { items: [{ id: "c1" }] },
+  "/v1/recovery/db": {
+    volume: "db",
+    items: [
+      { from: "n2", kind: "replica", step: "promote" },
+      { from: "0b5e", kind: "spare copy", step: "exchange", copy_step: "adopt" },
+      { from: "7c1d", kind: "spare copy", step: "undelete" },
+    ],
+  },
   "/v1/snapshots/db/old": { volume: "db", name: "old", id: "1" },
 };
 const get = async (url: string) =>
@@ -53,12 +61,11 @@ const cases: [string, string[], Record<string, string>, string][] = [
   ["snapshot remove", ["db", "old"], {}, "db old"],
   ["token create", [], { roles: "witness" }, "--uses 1 --ttl 1h --roles witness"],
   ["volume accept", ["db"], {}, "db"],
-  ["volume adopt", ["0b5e"], { as: "db-0b5e" }, "0b5e --as db-0b5e"],
   ["volume delete", ["a/b"], {}, "a/b"],
-  ["volume force-promote", ["db"], { node: "n2" }, "db --node n2 --reason REASON --confirm db"],
   ["volume handover", ["db"], { to: "n2", stay: "true" }, "db --to n2 --stay"],
   ["volume handover", ["db"], { to: "NODE" }, "db"],
   ["volume min-in-sync", ["db"], { replicas: "1" }, "db --replicas 1"],
+  ["volume recover", ["db"], { from: "0b5e" }, "db --from 0b5e --confirm db"],
   ["volume replica add", ["db", "n3"], {}, "db n3"],
   ["volume replica remove", ["db", "n2"], {}, "db n2"],
   ["volume replica replace", ["db", "n2", "n3"], {}, "db n2 n3"],
@@ -76,6 +83,18 @@ for (const [name, args, flags, want] of cases) {
   if (form.confirm) confirmed.push(command);
 }
 console.log(JSON.stringify(confirmed));
+
+// The source of a recovery selects its form.
+for (const [flags, want] of [
+  [{ from: "n2" }, "volume force-promote db --node n2 --reason REASON --confirm db"],
+  [{ from: "0b5e", as: "db-0b5e" }, "volume adopt 0b5e --as db-0b5e"],
+  [{ from: "7c1d" }, "volume undelete 7c1d"],
+  [{ from: "nas/b1", replicas: "2" }, "backup restore nas b1 db --in-place --replicas 2"],
+] as [Record<string, string>, string][]) {
+  const form = await remedyFor({ name: "volume recover", args: ["db"], flags })?.build({ act, get });
+  assert.ok(form, want);
+  assert.equal(act.commandLine(form, act.initialValues(form)), `clusteradm ${want}`);
+}
 
 // A problem without a command can still have a button.
 assert.deepEqual(actionsOf({ code: "volume.single-replica", name: "db" } as never), [{ name: "volume replica add", args: ["db"] }]);

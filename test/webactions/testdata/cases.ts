@@ -27,6 +27,7 @@ export const notCommands = [
 const text = `it's "$HOME" \`echo x\` $(echo y); a\\b * ~ <b>#ü & !`;
 const name = "-a b/c?d#e%20'$f";
 
+const spare = "0b5e3c1a-7d42-4f08-9a6b-5e2f8c9d1a30";
 const volume = { name, uuid: "0b5e", size: 2 ** 30, epoch: 7, labels: { app: "db", old: "x" }, members: [{ node: "n1" }] };
 const db = { ...volume, name: "db", limits: { iops: 100, bytes: 1536, burst_ns: 90e9 } };
 const node = { name: "n2", labels: { rack: "r1" } };
@@ -77,6 +78,7 @@ export const cases = [
   of(a.setDefaults, [{ replicas: 0 }], { replicas: "3" }),
   of(a.setDefaults, [{ replicas: 3 }], { replicas: "" }),
   of(a.adoptVolume, [volume], { as: "db2" }),
+  of(a.recoverFromSpareCopy, [{ volume: "db", from: spare }], { force: "on" }, { replies: { "GET /v1/recovery/db": { volume: "db" } } }),
   of(a.discardReplica, [volume]),
   of(a.acceptVolume, [volume]),
   of(a.chooseReplica, [volume], { from: "n2" }, { adminOnly: true }),

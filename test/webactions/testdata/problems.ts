@@ -21,7 +21,7 @@ const groups = groupProblems([
   of("volume", "a"),
   of("volume", "down", { code: "volume.down" }),
   of("volume", "b", { what: "volume b (LUN 1) is broken" }),
-  of("volume", "c", { command: "clusteradm volume force-promote c" }),
+  of("volume", "c", { command: "clusteradm volume recover c --from n2" }),
   of("service", "web"),
   of("service", "mail"),
   of("service", "db", { what: "service db has failed twice" }),

@@ -70,6 +70,23 @@ async function fenceOf(context: Context, node: string): Promise<Pick<api.Fence, 
   return found((await find(context, "/v1/fence", own)) ?? (await find(context, history, own)));
 }
 
+/** recoveryForm returns the form that continues a volume from the source in --from. */
+async function recoveryForm({ act, get, args: [name], flags }: Parameters<Form["open"]>[0]): Promise<Action> {
+  const { from, as } = flags;
+  const [repository, id] = from.split("/");
+  if (id) return as ? act.restoreBackup({ repository, id }) : act.restoreBackupInPlace({ repository, id, volume: name });
+  const { items, volume } = await get<api.RecoverySources>(`${route`/v1/recovery/${name}`}?skip_backups=1`);
+  const source = found(items?.find((item) => item.from === from));
+  const step = as ? source.copy_step : source.step;
+  if (step === "adopt") return act.adoptVolume({ name: volume, uuid: from });
+  if (step === "undelete") return act.undeleteVolume({ name: volume, uuid: from });
+  if (step === "exchange") return act.recoverFromSpareCopy({ volume, from });
+  if (source.kind !== "replica") throw new Error(source.obstacle ?? "this source needs the command line");
+  const record = await get<api.Volume>(route`/v1/volumes/${volume}`);
+  const action = step === "choose" ? act.chooseReplica(record) : act.forcePromote(record);
+  return { ...action, fields: action.fields.map((f) => (f.name === "node" ? { ...f, initial: from } : f)) };
+}
+
 /** forms has the forms for each action, by the action's name. The first form that fits the arguments is used. */
 export const forms: Record<string, Form | Form[] | undefined> = {
   "acl remove": named("Remove from the ACL", (a, { name }, entry) => a.disallowInitiator(name, entry), { operands: 2 }),
@@ -166,13 +183,16 @@ export const forms: Record<string, Form | Form[] | undefined> = {
   },
   "token create": { label: "Add a node", operands: 0, flags: ["roles"], open: ({ act }) => act.addNode() },
   "volume accept": onVolume("Accept the volume", (a, volume) => a.acceptVolume(volume)),
-  "volume adopt": named("Adopt as a volume", (a, { name }) => a.adoptVolume({ name: "", uuid: name }), {
-    flags: ["as"],
-  }),
   "volume delete": onVolume("Delete the volume", (a, volume) => a.deleteVolume(volume)),
-  "volume force-promote": onVolume("Force-promote", (a, volume) => a.forcePromote(volume), { flags: ["node"] }),
   "volume handover": onVolume("Hand over", (a, volume) => a.handoverVolume(volume), { flags: ["to", "stay", "force"] }),
   "volume min-in-sync": onVolume("Lower the minimum", (a, volume) => a.setMinInSync(volume), { needs: "replicas" }),
+  "volume recover": {
+    label: "Recover the volume",
+    operands: 1,
+    needs: "from",
+    flags: ["as", "give-up", "replicas", "skip-damaged"],
+    open: recoveryForm,
+  },
   "volume replica add": onVolume("Add a replica", (a, volume) => a.addReplica(volume), { field: "node" }),
   "volume replica remove": onVolume("Remove the replica", (a, volume, node) => a.removeReplica(volume, node), {
     operands: 2,

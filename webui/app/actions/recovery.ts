@@ -27,6 +27,32 @@ export function adoptVolume({ name, uuid, set_aside: aside }: Lost): Action {
   });
 }
 
+/** recoverFromSpareCopy replaces the contents of a volume with those of a spare copy. */
+export function recoverFromSpareCopy({ volume, from }: Pick<api.RecoverySource, "volume" | "from">): Action {
+  return define({
+    title: `Continue volume ${volume} from spare copy ${from}`,
+    label: "Recover",
+    description: "The volume keeps its WWID and its LUNs. Its current contents become a spare copy.",
+    role: "admin",
+    danger: true,
+    fields: [
+      {
+        name: "force",
+        label: "Recover even if the volume is in use",
+        kind: "checkbox",
+        advanced: true,
+        help: "Reset the hosts first, because their cached data would corrupt the other contents.",
+      },
+    ],
+    confirm: { word: volume, warning: "Hosts will see the data of the spare copy." },
+    steps: (v) => ({
+      args: args("volume recover", [volume], { from, force: !!v.force, confirm: volume }),
+      request: post<api.VolumeRecover>(route`/v1/recovery/${volume}`, { from, force: !!v.force }),
+    }),
+    outcome: () => `Volume ${volume} continues from the spare copy.`,
+  });
+}
+
 /** discardReplica erases a set-aside replica. */
 export function discardReplica({ name, uuid }: Lost): Action {
   return define({

@@ -503,7 +503,7 @@ export function deleteVolumes(volumes: (Identity & Pick<api.Volume, "clone">)[])
 }
 
 /** undeleteVolume restores a deleted volume. */
-export function undeleteVolume(volume: api.DeletedVolume): Action {
+export function undeleteVolume(volume: Pick<api.DeletedVolume, "name" | "uuid">): Action {
   return define({
     title: `Undelete volume ${volume.name}`,
     label: "Undelete",

@@ -54,6 +54,7 @@ const wordings: Partial<Record<keyof Routes, Wording>> = {
   "POST /v1/defaults": "Set the defaults for new volumes",
   "POST /v1/erasures/resume": "Resume automatic erasure",
   "DELETE /v1/lost-volumes/{name}": "Erase the set-aside replica {1}",
+  "POST /v1/recovery/{name}": "Recover volume {1} from a spare copy",
   "POST /v1/targets": "Create a target",
   "DELETE /v1/targets/{iqn}": "Delete target {1}",
   "POST /v1/luns": "Create a LUN",

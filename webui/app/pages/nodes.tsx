@@ -175,7 +175,7 @@ function ForcedQuorum() {
                     ["May lose recent writes", plan.outdated?.join(", ")],
                   ]}
                 />
-                <Command label={`Run as root on ${plan.node}`} text="clusteradm cluster force-quorum" />
+                <Command label={`Run as root on ${plan.node}`} text="clusteradm cluster recover" />
               </>
             )}
           </Loaded>

@@ -1,71 +1,23 @@
-package volumes
+package volumerecovery
 
 import (
 	"context"
-	"crypto/rand"
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/google/uuid"
 
 	"github.com/blockhouse-san/blockhouse/block/replica"
 	"github.com/blockhouse-san/blockhouse/block/replica/core"
-	"github.com/blockhouse-san/blockhouse/internal/env"
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
-	"github.com/blockhouse-san/blockhouse/membership/detect"
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
-	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
-	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
-	"github.com/blockhouse-san/blockhouse/membership/fsm/settings"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
-	"github.com/blockhouse-san/blockhouse/node/core/lease"
 	"github.com/blockhouse-san/blockhouse/node/core/localnode"
-	"github.com/blockhouse-san/blockhouse/node/core/localnode/localnodetest"
-	"github.com/blockhouse-san/blockhouse/node/feature"
+	"github.com/blockhouse-san/blockhouse/node/feature/featuretest"
+	"github.com/blockhouse-san/blockhouse/node/feature/volumes"
 	"github.com/blockhouse-san/blockhouse/node/ipc"
 )
-
-// threeCopies returns a leader that has a volume with replicas on n1 (the primary), n2 and n3. No
-// worker runs on the nodes in dead. The function says delivers a node's report with a renewal of
-// its lease.
-func threeCopies(t *testing.T, dead ...string) (m *Admin, v storage.Volume, says func(node string, r ipc.VolumeReport)) {
-	t.Helper()
-	clock := env.NewManual(env.Boot(time.Hour))
-	h := localnodetest.Lead(t, t.TempDir(), clock)
-	localnodetest.Populate(t, h.Raft, "n2", "n3")
-	id := uuid.New()
-	names, err := storage.NewIdentity(id, rand.Reader)
-	if err != nil {
-		t.Fatal(err)
-	}
-	all := []string{"n1", "n2", "n3"}
-	for _, n := range all {
-		localnodetest.Must(t, h.Raft, members.ReportFormat{Node: n, Format: machines.Format})
-	}
-	localnodetest.Must(t, h.Raft, settings.Activate{Format: machines.Format})
-	localnodetest.Must(t, h.Raft, storage.VolumeCreate{Request: "v", Volume: storage.NewVolume{Name: "v", Identity: names,
-		Config: replica.Config{UUID: id.String(), Size: 1 << 20, BlockSize: 512, Epoch: 1, Lineage: "l1", Primary: "n1",
-			ISR: all}}})
-	for _, n := range all {
-		localnodetest.Must(t, h.Raft, storage.VolumeReady{UUID: id.String(), Epoch: 1, Node: n})
-	}
-	for _, n := range dead {
-		localnodetest.Must(t, h.Raft, storage.WorkerSet{Node: n, Incarnation: 1, Control: 1, Seq: 1})
-	}
-
-	m = &Admin{Deps: feature.Deps{Base: h.Base(), Table: lease.NewTable(detect.Default(time.Second), clock)}}
-	m.Table.Lead()
-	m.Cluster().Read(func(x machines.View) { v, _ = x.Storage.Volume(id.String()) })
-	if v.State != storage.Ready {
-		t.Fatalf("the volume is %s", v.State)
-	}
-	return m, v, func(node string, r ipc.VolumeReport) {
-		r.UUID = id.String()
-		m.Table.RecordRenewal(lease.Renewal{Node: node, Incarnation: 1, BootID: "b", Volumes: []ipc.VolumeReport{r}}, 1, nil)
-	}
-}
 
 // The primary is dead, and the replica on n2 may be missing writes. While n3 could take over or its
 // state is unknown, its replica stays in the in-sync set. Otherwise a forced promotion of n2 would
@@ -87,7 +39,7 @@ func TestStandAloneKeepsAHealthyReplica(t *testing.T) {
 		if c.third != nil {
 			says("n3", ipc.VolumeReport{Replica: c.third})
 		}
-		if got := m.IsolateReplica(t.Context(), &v, "n2"); slices.Equal(got.Config.ISR, []string{"n2"}) != c.alone {
+		if got := m.isolateReplica(t.Context(), &v, "n2"); slices.Equal(got.Config.ISR, []string{"n2"}) != c.alone {
 			t.Errorf("%s: in sync are %v", c.name, got.Config.ISR)
 		}
 	}
@@ -145,4 +97,10 @@ func TestSurvivorsThatStartSlowly(t *testing.T) {
 	if _, done, err := m.resumeWithSurvivors(ctx, &v, "n1", nil); err != nil || !strings.Contains(done, "only n3 are lost") {
 		t.Errorf("the outcome is %q: %v", done, err)
 	}
+}
+
+func threeCopies(t *testing.T, dead ...string) (*Recovery, storage.Volume, func(node string, r ipc.VolumeReport)) {
+	t.Helper()
+	deps, v, says := featuretest.ThreeReplicas(t, dead...)
+	return New(&volumes.Admin{Deps: deps}, nil), v, says
 }

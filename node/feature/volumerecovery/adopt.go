@@ -1,4 +1,4 @@
-package volumes
+package volumerecovery
 
 import (
 	"cmp"
@@ -15,81 +15,25 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/block/replica"
-	"github.com/blockhouse-san/blockhouse/internal/advice"
-	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
+	"github.com/blockhouse-san/blockhouse/internal/clusterformat"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/backup"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
-	"github.com/blockhouse-san/blockhouse/node/core/localnode"
-	"github.com/blockhouse-san/blockhouse/node/core/status"
+	"github.com/blockhouse-san/blockhouse/node/feature/volumes"
+	"github.com/blockhouse-san/blockhouse/node/recovery"
 )
-
-// PathStrays is the internal route on which a node lists the replicas on its disk that belong to no
-// known volume.
-const PathStrays = "/v1/cluster/strays"
-
-var routeStrays = httpapi.NodeRoute[api.None, map[string]backup.Stray]("GET", PathStrays, api.ForMembers)
-
-func (m *Admin) lostRoutes(mux *httpapi.Router) {
-	httpapi.Direct(mux, routeStrays, func(context.Context, api.Principal, api.None) (map[string]backup.Stray, error) {
-		return m.strays()
-	})
-	httpapi.Read(mux, api.RouteListLostVolumes, func(ctx context.Context, _ api.Principal, _ api.None) (api.List[api.LostVolume], error) {
-		strays, _ := m.allStrays(ctx) // the list shows what is known, and the adoption checks again
-		lost := lostVolumes(strays)
-		out := make([]api.LostVolume, len(lost))
-		for i, l := range lost {
-			out[i] = l.LostVolume
-		}
-		p := m.View(ctx)
-		return httpapi.List("LostVolumeList", api.Status{Stale: p.Stale, Index: p.Index}, m.withSetAside(ctx, out)), nil
-	})
-	httpapi.Change(mux, api.RouteAdoptVolume, Queued(m, m.volumeAdopt))
-}
-
-// strays returns the replicas on this node's disk that the cluster state has no record of.
-func (m *Admin) strays() (map[string]backup.Stray, error) {
-	// The directory underneath an unmounted disk says nothing about the node's replicas.
-	if err := m.checkMounted(); err != nil {
-		return nil, err
-	}
-	var st *storage.State
-	m.Cluster().Read(func(v machines.View) { st = v.Storage.Shared() })
-	return backup.Strays(m.Config.VolumeDir(), m.Boot, func(id string) bool {
-		return st.Volumes[id] != nil || st.Deleted[id] != nil || st.Gone[id] != nil
-	})
-}
-
-// nodeWithoutDisk returns an online node whose data disk is not mounted, or "".
-func (m *Admin) nodeWithoutDisk() string {
-	leases := m.Table.Leases()
-	for _, node := range slices.Sorted(maps.Keys(leases)) {
-		if leases[node].Left > 0 && status.StorageUnmounted(leases[node]) {
-			return node
-		}
-	}
-	return ""
-}
-
-// straysOn returns the stray replicas of one node.
-func (m *Admin) straysOn(ctx context.Context, p localnode.Peer) (map[string]backup.Stray, error) {
-	if p.Name == m.Self().Node {
-		return m.strays()
-	}
-	return api.Get[map[string]backup.Stray](ctx, m.Client(p), PathStrays)
-}
 
 // allStrays returns the stray replicas of every active storage node, by node, and the nodes that
 // did not respond.
-func (m *Admin) allStrays(ctx context.Context) (out map[string]map[string]backup.Stray, silent []string) {
+func (m *Recovery) allStrays(ctx context.Context) (out map[string]map[string]backup.Stray, silent []string) {
 	ctx, cancel := context.WithTimeout(ctx, 2*m.Config.Times().TTL)
 	defer cancel()
 	out = map[string]map[string]backup.Stray{}
 	var mu sync.Mutex
 	var wg sync.WaitGroup
-	for _, p := range m.storagePeers() {
+	for _, p := range m.StoragePeers() {
 		wg.Go(func() {
-			s, err := m.straysOn(ctx, p)
+			s, err := m.StraysOn(ctx, p)
 			mu.Lock()
 			defer mu.Unlock()
 			if err != nil {
@@ -105,23 +49,25 @@ func (m *Admin) allStrays(ctx context.Context) (out map[string]map[string]backup
 	return out, silent
 }
 
-// lostVolume is a volume whose record was lost, together with its newest replica.
-type lostVolume struct {
+// Lost is a volume whose record was lost, together with its newest replica.
+type Lost struct {
 	api.LostVolume
-	newest backup.Stray
+	Newest backup.Stray
+	// Seen holds the metadata of the readable replicas, by node.
+	Seen map[string]recovery.Metadata
 	// rival is the result of identityRival. Only findLost sets it.
 	rival string
 }
 
 // lostVolumes returns the volumes that have files on some node but no record in the cluster state,
 // sorted by name.
-func lostVolumes(found map[string]map[string]backup.Stray) (out []lostVolume) {
-	by := map[string]*lostVolume{}
+func lostVolumes(found map[string]map[string]backup.Stray) (out []Lost) {
+	by := map[string]*Lost{}
 	for _, node := range slices.Sorted(maps.Keys(found)) {
 		for id, s := range found[node] {
 			l := by[id]
 			if l == nil {
-				l = &lostVolume{newest: s}
+				l = &Lost{Newest: s, Seen: map[string]recovery.Metadata{}}
 				l.UUID, l.Replicas = id, []string{}
 				by[id] = l
 			}
@@ -129,38 +75,50 @@ func lostVolumes(found map[string]map[string]backup.Stray) (out []lostVolume) {
 				l.Cause = cmp.Or(l.Cause, node+": "+s.Error)
 				continue
 			}
-			l.Replicas = append(l.Replicas, node)
-			if s.Config.Epoch > l.newest.Config.Epoch {
-				l.newest = s
+			l.Replicas, l.Seen[node] = append(l.Replicas, node), s.Metadata
+			if s.Config.Epoch > l.Newest.Config.Epoch {
+				l.Newest = s
 			}
 		}
 	}
 	for _, l := range by {
-		l.Name, l.Size = l.newest.Label.Name, l.newest.Config.Size
+		l.Name, l.Size = l.Newest.Label.Name, l.Newest.Config.Size
 		out = append(out, *l)
 	}
-	slices.SortFunc(out, func(a, b lostVolume) int {
+	slices.SortFunc(out, func(a, b Lost) int {
 		return cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(a.UUID, b.UUID))
 	})
 	return out
 }
 
+// LostVolumes returns the unrecorded volumes of which the nodes that respond have files.
+func (m *Recovery) LostVolumes(ctx context.Context) []Lost {
+	strays, _ := m.allStrays(ctx) // an adoption checks again
+	return lostVolumes(strays)
+}
+
+func (m *Recovery) listLost(ctx context.Context, _ api.Principal, _ api.None) (api.List[api.LostVolume], error) {
+	out := []api.LostVolume{}
+	for _, l := range m.LostVolumes(ctx) {
+		out = append(out, l.LostVolume)
+	}
+	p := m.View(ctx)
+	return httpapi.List("LostVolumeList", api.Status{Stale: p.Stale, Index: p.Index}, m.withSetAside(ctx, out)), nil
+}
+
 // volumeAdopt recreates the lost record of a volume from the volume's files.
-func (m *Admin) volumeAdopt(ctx context.Context, who api.Principal, req api.Named[api.VolumeAdopt]) (api.Volume, error) {
+func (m *Recovery) volumeAdopt(ctx context.Context, who api.Principal, req api.Named[api.VolumeAdopt]) (api.Volume, error) {
 	q := req.Body
 	if q.RequestID == "" {
 		q.RequestID = uuid.NewString()
 	}
-	if id := m.volumeOfRequest(q.RequestID); id != "" {
-		return m.recoveredVolume(ctx, id)
+	if id := m.VolumeOfRequest(q.RequestID); id != "" {
+		return m.RecoveredVolume(ctx, id)
 	}
-	unlock, err := m.adopting.lock(ctx)
-	if err != nil {
-		return api.Volume{}, err
-	}
-	unlock = sync.OnceFunc(unlock)
+	m.adopting.Lock()
+	unlock := sync.OnceFunc(m.adopting.Unlock)
 	defer unlock()
-	name, err := m.releaseSetAside(ctx, req.Name, q.As)
+	name, wasSetAside, err := m.releaseSetAside(ctx, req.Name, q.As)
 	if err != nil {
 		return api.Volume{}, err
 	}
@@ -169,7 +127,7 @@ func (m *Admin) volumeAdopt(ctx context.Context, who api.Principal, req api.Name
 		return api.Volume{}, err
 	}
 
-	c, label := l.newest.Config, l.newest.Label
+	c, label := l.Newest.Config, l.Newest.Label
 	nodes := slices.Clone(l.Replicas)
 	nodes = slices.DeleteFunc(nodes, func(n string) bool { return !slices.Contains(c.Members(), n) })
 	if len(nodes) == 0 { // the nodes have been renamed
@@ -195,19 +153,16 @@ func (m *Admin) volumeAdopt(ctx context.Context, who api.Principal, req api.Name
 	if label.Loading != "" {
 		nv.Loading = &storage.Loading{Kind: label.Loading, State: storage.LoadInterrupted}
 	}
-	if m.tenantExists(settings.Owner) {
+	if m.TenantExists(settings.Owner) {
 		nv.Owner = settings.Owner
 	}
 	if storage.CheckLabels(settings.Labels) == nil {
 		nv.Labels = settings.Labels // no schedule with a selector may miss the volume
 	}
-	if err := m.prepareEncryption(ctx, &nv); err != nil {
-		return api.Volume{}, err
-	}
 	adopt := storage.VolumeAdopt{Request: q.RequestID, Epoch: c.Epoch, Volume: nv}
-	if err := m.applyNamed(ctx, adopt, func(s *storage.Machine) error {
-		return checkName(s, who, nv.Name, nv.Owner, advice.Run("volume adopt %s --as NAME", l.UUID))
-	}); err != nil {
+	// Only a label that shows a host proves that a host token could attach the volume (SAFETY §4.23).
+	adopt.Protected = m.Format() >= clusterformat.Recovery && (wasSetAside || l.rival != "" || label.State == nil || len(label.State.Hosts) == 0)
+	if err := m.RecordAdoption(ctx, who, adopt); err != nil {
 		return api.Volume{}, err
 	}
 	unlock()
@@ -219,15 +174,15 @@ func (m *Admin) volumeAdopt(ctx context.Context, who api.Principal, req api.Name
 			return api.Volume{}, err
 		}
 	}
-	a, err := m.recoveredVolume(ctx, l.UUID)
+	a, err := m.RecoveredVolume(ctx, l.UUID)
 	if nv.Owner != label.Owner {
-		a.Warning = warnings(a.Warning, "the volume now has no tenant, because its tenant "+label.Owner+" does not exist")
+		a.Warning = joinWarnings(a.Warning, "the volume now has no tenant, because its tenant "+label.Owner+" does not exist")
 	}
 	if l.rival != "" {
-		a.Warning = warnings(a.Warning, "the volume has a new WWID, because volume "+l.rival+" has its previous one")
+		a.Warning = joinWarnings(a.Warning, "the volume has a new WWID, because volume "+l.rival+" has its previous one")
 	}
 	if label.State == nil {
-		a.Warning = warnings(a.Warning, "the volume has lost its labels and limits, so schedules with a selector skip it; "+
+		a.Warning = joinWarnings(a.Warning, "the volume has lost its labels and limits, so schedules with a selector skip it; "+
 			"set them with clusteradm volume label and volume limit", "its replica files do not record its settings, "+
 			"so it also has no snapshot quota, and has a write cache until you run clusteradm volume cache")
 	}
@@ -236,9 +191,9 @@ func (m *Admin) volumeAdopt(ctx context.Context, who api.Principal, req api.Name
 
 // findLost returns the lost volume with the given name or UUID. The argument as is the new name of
 // the volume, or empty to keep the old name.
-func (m *Admin) findLost(ctx context.Context, name, as string) (*lostVolume, error) {
+func (m *Recovery) findLost(ctx context.Context, name, as string) (*Lost, error) {
 	strays, silent := m.allStrays(ctx)
-	if node := m.nodeWithoutDisk(); node != "" {
+	if node := m.NodeWithoutDisk(); node != "" {
 		return nil, api.Errorf(api.CodeRefused, "clusteradm status",
 			"adopt %s: the data disk of %s is not mounted, and may have the newest replica; mount it first", name, node)
 	}
@@ -247,18 +202,18 @@ func (m *Admin) findLost(ctx context.Context, name, as string) (*lostVolume, err
 			"clusteradm node list; repeat the command when that node responds or has been fenced",
 			"adopt %s: %s did not respond, and may have the newest replica", name, strings.Join(silent, " and "))
 	}
-	found := slices.DeleteFunc(lostVolumes(strays), func(l lostVolume) bool { return l.UUID != name && l.Name != name })
-	const list = "clusteradm volume adopt"
+	found := slices.DeleteFunc(lostVolumes(strays), func(l Lost) bool { return l.UUID != name && l.Name != name })
+	const list = "clusteradm volume recover"
 	switch {
 	case len(found) == 0:
 		return nil, api.Errorf(api.CodeNotFound, list, "lost volume %q not found on any node that responded", name)
 	case len(found) > 1:
-		return nil, api.Errorf(api.CodeConflict, list+" "+found[0].UUID,
+		return nil, api.Errorf(api.CodeConflict, recovery.ListCommand(name),
 			"%d lost volumes are named %s: specify one by its UUID", len(found), name)
 	case len(found[0].Replicas) == 0:
 		return nil, api.Errorf(api.CodeRefused, list, "adopt volume: none of its replicas can be read: %s", found[0].Cause)
 	case as == "" && found[0].Name == "":
-		return nil, api.Errorf(api.CodeUsage, list+" "+name+" --as NAME",
+		return nil, api.Errorf(api.CodeUsage, recovery.Command(name, name)+" --as NAME",
 			"adopt volume: its replica files do not record a name, so you must specify one")
 	}
 	l := &found[0]
@@ -266,11 +221,38 @@ func (m *Admin) findLost(ctx context.Context, name, as string) (*lostVolume, err
 		return l, nil
 	}
 	if as == "" {
-		return nil, api.Errorf(api.CodeConflict, advice.Run("volume adopt %s --as NAME", l.UUID),
+		return nil, api.Errorf(api.CodeConflict, recovery.Command(l.UUID, l.UUID)+" --as NAME",
 			"adopt %s: volume %s has the same WWID, because one of them was restored in place of the other; "+
 				"this volume needs a new name, and gets a new WWID", name, l.rival)
 	}
 	var err error
-	l.newest.Label.Identity, err = UnusedIdentity("")
+	l.Newest.Label.Identity, err = volumes.UnusedIdentity("")
 	return l, err
+}
+
+// identityRival returns the name of a volume that has the better claim to the identity of the lost volume l,
+// or "". The label of a replica that was offline during a replacement still has the old identity.
+func identityRival(s *storage.State, l *Lost, others []Lost) string {
+	id := l.Newest.Label.Identity
+	for _, list := range []map[string]*storage.Volume{s.Volumes, s.Deleted} {
+		for _, v := range list {
+			if v.Identity.NAA == id.NAA && (v.Identity.UUID != "" || id.UUID != "") || id.NAA == "" && v.Identity.UUID == l.UUID {
+				return v.Name
+			}
+		}
+	}
+	for _, other := range others {
+		if label := other.Newest.Label; label.Identity.NAA == id.NAA && label.Identity.UUID != "" &&
+			labelRevision(other.Newest) > labelRevision(l.Newest) {
+			return other.UUID
+		}
+	}
+	return ""
+}
+
+func labelRevision(s backup.Stray) uint64 {
+	if s.Label.State == nil {
+		return 0
+	}
+	return s.Label.State.Revision
 }

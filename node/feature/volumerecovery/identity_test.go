@@ -1,4 +1,4 @@
-package volumes
+package volumerecovery
 
 import (
 	"testing"
@@ -11,13 +11,13 @@ import (
 // The original was offline during its restore in place, so both labels have the same WWID.
 func TestOnlyTheNewerLabelKeepsAnIdentity(t *testing.T) {
 	t.Parallel()
-	lost := func(id string, identity storage.Identity, revision uint64) lostVolume {
-		return lostVolume{LostVolume: api.LostVolume{UUID: id},
-			newest: backup.Stray{Label: storage.Label{Identity: identity, State: &storage.LabelState{Revision: revision}}}}
+	lost := func(id string, identity storage.Identity, revision uint64) Lost {
+		return Lost{LostVolume: api.LostVolume{UUID: id},
+			Newest: backup.Stray{Label: storage.Label{Identity: identity, State: &storage.LabelState{Revision: revision}}}}
 	}
 	taken := storage.Identity{NAA: "6a", UUID: "old"}
 	old, restored, unlabeled := lost("old", storage.Identity{NAA: "6a"}, 5), lost("new", taken, 9), lost("old", storage.Identity{}, 0)
-	both, empty := []lostVolume{old, restored}, &storage.State{}
+	both, empty := []Lost{old, restored}, &storage.State{}
 	recorded := &storage.State{Volumes: map[string]*storage.Volume{"new": {Name: "db", Identity: taken}}}
 	for i, c := range [][2]string{
 		{identityRival(empty, &old, both), "new"}, {identityRival(empty, &restored, both), ""}, {identityRival(empty, &old, nil), ""},

@@ -1,4 +1,4 @@
-package volumes
+package volumerecovery
 
 import (
 	"context"
@@ -16,20 +16,21 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
-	"github.com/blockhouse-san/blockhouse/node/core/status"
+	"github.com/blockhouse-san/blockhouse/node/feature/volumes"
+	"github.com/blockhouse-san/blockhouse/node/recovery"
 )
 
 // resumeTimeout is how long resumeWithSurvivors waits for the remaining replicas to serve the
 // volume. Earlier leases have to expire first.
 const resumeTimeout = 8 * time.Second
 
-func (m *Admin) volumeForce(ctx context.Context, _ api.Principal, v *storage.Volume, q api.VolumeForce) (api.Done, error) {
+func (m *Recovery) volumeForce(ctx context.Context, who api.Principal, v *storage.Volume, q api.VolumeForce) (api.Done, error) {
 	switch {
 	case q.Node == "":
 		return api.Done{}, api.Errorf(api.CodeUsage, advice.Run("volume status %s", v.Name),
 			"force-promote: node is missing; specify the node whose replica to promote")
 	case q.Confirm != v.Name:
-		return api.Done{}, api.Errorf(api.CodeRefused, advice.Run("volume force-promote %s --node %s", v.Name, q.Node),
+		return api.Done{}, api.Errorf(api.CodeRefused, recovery.Command(v.Name, q.Node),
 			"force-promote: confirm by typing the name of the volume; "+
 				"writes that the replica on %s is missing will be lost permanently to this volume", q.Node)
 	case q.Operator == "":
@@ -52,12 +53,11 @@ func (m *Admin) volumeForce(ctx context.Context, _ api.Principal, v *storage.Vol
 		if err := m.awaitReplicaReport(ctx, v, q.Node); err != nil {
 			return api.Done{}, err
 		}
-		p := m.View(ctx)
-		if err := status.RefuseUnfilled(&p, v.Name, &v.Config, q.Node); err != nil {
-			return api.Done{}, err
+		if spare := m.setAsideInsteadOf(ctx, v, q.Node); spare != "" {
+			return m.exchange(ctx, who, api.Named[api.VolumeRecover]{Name: v.Name, Body: api.VolumeRecover{From: spare, Force: q.Force}})
 		}
 		giveUp := strings.FieldsFunc(q.GiveUp, func(c rune) bool { return c == ',' || c == ' ' })
-		if err := status.RefuseUnreported(&p, v.Name, &v.Config, q.Node, giveUp); err != nil {
+		if err := m.Assess(v).MayContinue(q.Node, giveUp); err != nil {
 			return api.Done{}, err
 		}
 		nv, done, err := m.resumeWithSurvivors(ctx, v, q.Node, giveUp)
@@ -71,15 +71,14 @@ func (m *Admin) volumeForce(ctx context.Context, _ api.Principal, v *storage.Vol
 				map[string]any{"volume": v.Name, "node": q.Node, "operator": q.Operator, "index": nv.Changed})
 			return api.Done{APIVersion: api.Version, Index: nv.Changed, Message: done}, nil
 		}
-		p = m.View(ctx)
-		if err := status.RefuseOlder(&p, v.Name, &nv.Config, q.Node, giveUp); err != nil {
+		if err := m.Assess(nv).MayPromote(q.Node, giveUp); err != nil {
 			return api.Done{}, err
 		}
 		approved = nv
 	}
 	// The lineage describes the replica as it is before its isolation, which lets it begin a new epoch.
 	c := storage.VolumeForce{Request: uuid.NewString(), UUID: v.Config.UUID, Epoch: q.Epoch, Node: q.Node,
-		Lineage: m.ForcedLineage(ctx, v, q.Node, false), Operator: q.Operator, Reason: q.Reason, Now: m.Clock.Wall()}
+		Lineage: m.forcedLineage(ctx, v, q.Node, false), Operator: q.Operator, Reason: q.Reason, Now: m.Clock.Wall()}
 	res, err := m.promote(ctx, approved, &c, q.Force)
 	if err != nil {
 		return api.Done{}, err
@@ -100,11 +99,11 @@ const promotionTries = 3
 
 // promote isolates the replica of c, and commits its promotion. If approved is nil, the operator saw
 // another epoch than the current one, and the state machine refuses c.
-func (m *Admin) promote(ctx context.Context, approved *storage.Volume, c *storage.VolumeForce, ignoreUsers bool) (fsm.Result, error) {
+func (m *Recovery) promote(ctx context.Context, approved *storage.Volume, c *storage.VolumeForce, ignoreUsers bool) (fsm.Result, error) {
 	if approved == nil {
 		return m.commitPromotion(ctx, c, ignoreUsers)
 	}
-	v := m.IsolateReplica(ctx, approved, c.Node)
+	v := m.isolateReplica(ctx, approved, c.Node)
 	for try := 1; ; try++ {
 		c.Epoch = v.Config.Epoch
 		res, err := m.commitPromotion(ctx, c, ignoreUsers)
@@ -125,7 +124,7 @@ func continuedAlone(was, is *replica.Config, node string) bool {
 }
 
 // commitPromotion completes c and commits it.
-func (m *Admin) commitPromotion(ctx context.Context, c *storage.VolumeForce, ignoreUsers bool) (fsm.Result, error) {
+func (m *Recovery) commitPromotion(ctx context.Context, c *storage.VolumeForce, ignoreUsers bool) (fsm.Result, error) {
 	if !ignoreUsers {
 		if err := m.guardPromotion(ctx, c); err != nil {
 			return fsm.Result{}, explainPromotion(err, c.Node)
@@ -141,15 +140,6 @@ func (m *Admin) commitPromotion(ctx context.Context, c *storage.VolumeForce, ign
 	return res, nil
 }
 
-// replicaView returns a view that has only the leases and the storage state.
-func (m *Admin) replicaView() *status.View {
-	return &status.View{Leases: m.Table.Leases(), Storage: m.Storage()}
-}
-
-func (m *Admin) replicaStatesOf(v *storage.Volume) status.ReplicaStates {
-	return status.ReplicaStatesOf(m.replicaView(), &v.Config)
-}
-
 // resumeWithSurvivors makes the running replicas serve a volume again, on an operator's request.
 // The operator gives up the dead replicas, and must name in givenUp any replica that cannot be
 // opened. The typical case is a power failure of all nodes, after which the nodes that returned
@@ -158,9 +148,9 @@ func (m *Admin) replicaStatesOf(v *storage.Volume) status.ReplicaStates {
 //
 // resumeWithSurvivors returns the current record and a description of the outcome, which is "" if
 // the replicas are still waiting.
-func (m *Admin) resumeWithSurvivors(ctx context.Context, v *storage.Volume, node string,
+func (m *Recovery) resumeWithSurvivors(ctx context.Context, v *storage.Volume, node string,
 	givenUp []string) (*storage.Volume, string, error) {
-	p := m.replicaStatesOf(v)
+	p := m.Assess(v).States()
 	unnamed := slices.ContainsFunc(p.Unopened, func(n string) bool { return !slices.Contains(givenUp, n) })
 	switch {
 	case !slices.Contains(p.Waiting, node) || len(p.Able) > 0 || unnamed || v.Unproven():
@@ -173,14 +163,8 @@ func (m *Admin) resumeWithSurvivors(ctx context.Context, v *storage.Volume, node
 
 	nv, done := *v, "volume "+v.Name+" continues, and no replica had to be discarded"
 	if lost := slices.Concat(p.Dead, p.Unopened); len(lost) > 0 {
-		primary := node
-		if slices.Contains(p.Waiting, v.Config.Primary) {
-			primary = v.Config.Primary
-		}
 		var err error
-		nv, err = m.shrinkInSyncSet(ctx, v, replica.GiveUp(&v.Config, primary, func(n string) bool {
-			return slices.Contains(lost, n)
-		}))
+		nv, err = m.shrinkInSyncSet(ctx, v, m.Assess(v).WithoutLost(node, lost))
 		if err != nil {
 			return v, "", err
 		}
@@ -189,13 +173,13 @@ func (m *Admin) resumeWithSurvivors(ctx context.Context, v *storage.Volume, node
 	}
 	ctx, cancel := context.WithTimeout(ctx, resumeTimeout)
 	defer cancel()
-	if m.awaitVolume(ctx, v.Config.UUID, func(x *storage.Volume) bool {
+	if m.AwaitVolume(ctx, v.Config.UUID, func(x *storage.Volume) bool {
 		nv = x.Clone()
-		return m.served(x.Config.UUID, x.Config.Primary)
+		return m.Served(x.Config.UUID, x.Config.Primary)
 	}) {
 		return &nv, done, nil
 	}
-	if len(m.replicaStatesOf(&nv).Able) > 0 { // a promotion would now be refused
+	if len(m.Assess(&nv).States().Able) > 0 { // a promotion would now be refused
 		return &nv, done + "; the replicas are still starting, so check " + advice.Run("volume status %s", v.Name), nil
 	}
 	return &nv, "", nil
@@ -206,19 +190,19 @@ func mayStillServeError(v *storage.Volume, node string) error {
 		"node %s has an in-sync replica and is not confirmed to be off, so it may still be serving volume %s", node, v.Name)
 }
 
-// IsolateReplica removes all other members from a volume's in-sync set, so that the replica on node can
+// isolateReplica removes all other members from a volume's in-sync set, so that the replica on node can
 // be force-promoted. It returns the current record.
 //
 // This is safe only if no node serves the volume or could start to serve it. Every other in-sync
 // replica must therefore be dead, waiting or impossible to open. If that does not hold, or if node
-// itself is out of sync, IsolateReplica changes nothing, because a replica that could take over has
+// itself is out of sync, isolateReplica changes nothing, because a replica that could take over has
 // every acknowledged write. A restored volume that is still unproven is not served by any node, so
 // it qualifies.
 //
 // A stuck volume whose other in-sync replicas are all dead is left as it is. The promotion itself removes
 // them, so the replica cannot serve before that is committed.
-func (m *Admin) IsolateReplica(ctx context.Context, v *storage.Volume, node string) *storage.Volume {
-	p := m.replicaStatesOf(v)
+func (m *Recovery) isolateReplica(ctx context.Context, v *storage.Volume, node string) *storage.Volume {
+	p := m.Assess(v).States()
 	stuck := len(p.Able) == 0 && len(p.Silent) == 0
 	hasLivePeer := slices.ContainsFunc(v.Config.ISR, func(n string) bool { return n != node && !slices.Contains(p.Dead, n) })
 	needed := stuck && hasLivePeer || v.Unproven() && len(v.Config.ISR) > 1
@@ -232,20 +216,17 @@ func (m *Admin) IsolateReplica(ctx context.Context, v *storage.Volume, node stri
 }
 
 // shrinkInSyncSet commits a configuration with fewer in-sync members.
-func (m *Admin) shrinkInSyncSet(ctx context.Context, v *storage.Volume, n replica.Config) (storage.Volume, error) {
+func (m *Recovery) shrinkInSyncSet(ctx context.Context, v *storage.Volume, n replica.Config) (storage.Volume, error) {
 	res, err := m.Apply(ctx, storage.VolumeCAS{Request: uuid.NewString(), Epoch: v.Config.Epoch, Config: n, By: n.Primary})
 	return httpapi.Value[storage.Volume](res, err)
 }
 
-// reportTimeout is how long a request waits for the replicas of an unserved volume to report their state.
-const reportTimeout = 5 * time.Second
-
 // awaitReplicaReport waits briefly until a node that has just started has tried to open its replica. It
 // returns an error if that takes longer, unless the replica's metadata lists it as in sync.
-func (m *Admin) awaitReplicaReport(ctx context.Context, v *storage.Volume, node string) error {
-	wait, cancel := context.WithTimeout(ctx, reportTimeout)
+func (m *Recovery) awaitReplicaReport(ctx context.Context, v *storage.Volume, node string) error {
+	wait, cancel := context.WithTimeout(ctx, volumes.ReportTimeout)
 	defer cancel()
-	reported := m.awaitVolume(wait, v.Config.UUID, func(now *storage.Volume) bool {
+	reported := m.AwaitVolume(wait, v.Config.UUID, func(now *storage.Volume) bool {
 		rec, _ := m.Record(node)
 		all, r := now.Config.Members(), m.Table.Leases()[node].Report(v.Config.UUID)
 		return !rec.Active() || len(all) == 1 || !slices.Contains(all, node) || r.Shut() || r != nil && r.Replica != nil
@@ -254,27 +235,10 @@ func (m *Admin) awaitReplicaReport(ctx context.Context, v *storage.Volume, node 
 		return nil
 	}
 	id := v.Config.UUID
-	seen, err := m.replicasOn(ctx, node, map[string]bool{id: v.Store == ""})
+	seen, err := m.ReplicasOn(ctx, node, map[string]bool{id: v.Store == ""})
 	if known := seen[id].Config; err == nil && known.InSync(node) {
 		return nil
 	}
 	return api.Errorf(api.CodeRefused, advice.Run("volume status %s", v.Name),
 		"force-promote volume %s: %s has not opened its replica yet, which may be empty; wait, and repeat this command", v.Name, node)
-}
-
-// refuseStuck refuses a handover or a replica removal if the volume is not served because its
-// in-sync replicas are waiting for each other or for unavailable replicas. The error explains how
-// to recover.
-func (m *Admin) refuseStuck(ctx context.Context, v *storage.Volume) error {
-	if x := m.replicaStatesOf(v); !x.Stuck() {
-		return nil
-	}
-	p := m.View(ctx)
-	act, cmd := status.SuspendedAdvice(&p, &v.Config, v.Name)
-	if act == "" {
-		return nil // a node has become able to take over
-	}
-	return api.Errorf(api.CodeRefused, cmd,
-		"volume %s is not available: its replicas are waiting for each other, "+
-			"or for a replica that may have newer data. To recover: %s", v.Name, act)
 }

@@ -1,0 +1,39 @@
+package volumes
+
+import (
+	"context"
+	"time"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
+	"github.com/blockhouse-san/blockhouse/node/core/status"
+	"github.com/blockhouse-san/blockhouse/node/recovery"
+)
+
+// ReportTimeout is how long a request waits for the replicas of an unserved volume to report their state.
+const ReportTimeout = 5 * time.Second
+
+// ReplicaView returns a view that has only the leases and the storage state.
+func (m *Admin) ReplicaView() *status.View {
+	return &status.View{Leases: m.Table.Leases(), Storage: m.Storage()}
+}
+
+// Assess returns the assessment of the replicas of v, according to their latest reports.
+func (m *Admin) Assess(v *storage.Volume) recovery.Assessment { return m.ReplicaView().Assess(v) }
+
+// refuseStuck refuses a handover or a replica removal if the volume is not served because its
+// in-sync replicas are waiting for each other or for unavailable replicas. The error explains how
+// to recover.
+func (m *Admin) refuseStuck(ctx context.Context, v *storage.Volume) error {
+	if !m.Assess(v).States().Stuck() {
+		return nil
+	}
+	p := m.View(ctx)
+	act, cmd := status.SuspendedAdvice(&p, v)
+	if act == "" {
+		return nil // a node has become able to take over
+	}
+	return api.Errorf(api.CodeRefused, cmd,
+		"volume %s is not available: its replicas are waiting for each other, "+
+			"or for a replica that may have newer data. To recover: %s", v.Name, act)
+}
