@@ -315,7 +315,8 @@ func (s surface) addValue(prefix, path, tag string, typ types.Type, optional boo
 		return
 	}
 	if methods.Lookup(nil, "MarshalJSON") != nil {
-		add("custom:" + strings.TrimPrefix(typ.String(), module))
+		// The records of the releases name json.RawMessage, which is an alias of jsontext.Value.
+		add("custom:" + strings.Replace(strings.TrimPrefix(typ.String(), module), "json/jsontext.Value", "json.RawMessage", 1))
 		return
 	}
 	switch u := typ.Underlying().(type) {

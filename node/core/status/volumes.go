@@ -390,8 +390,11 @@ func restoredAdvice(v *api.Volume, waits recovery.Verdict) (action, command stri
 	action = strings.Join(steps, ", and ")
 	switch {
 	case waits.Best != "":
-		return action + "; if that is impossible, force-promote the replica on " + waits.Best +
-			", which may be missing writes", recovery.Command(v.Name, waits.Best)
+		command = recovery.Command(v.Name, waits.Best)
+		if lost := slices.DeleteFunc(unreadable, func(n string) bool { return !slices.Contains(v.Replicas, n) }); len(lost) > 0 {
+			command += " --give-up " + advice.Quote(strings.Join(lost, ","))
+		}
+		return action + "; if that is impossible, force-promote the replica on " + waits.Best + ", which may be missing writes", command
 	case len(away) == 0:
 		return action + "; if the volume was deleted after the backup was taken, delete it again " +
 			"and look for volumes that were created since then", "clusteradm volume recover"

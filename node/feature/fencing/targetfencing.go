@@ -17,9 +17,18 @@ import (
 
 // RefusePendingWrites returns an error if a node cannot be removed because its writes may still be
 // in flight to the disk of a target. The volume is suspended for all initiators until those writes
-// have completed. The volumes with the UUIDs in staysDown have no primary that could confirm that. They keep their
-// pending fence for their next primary (SAFETY §3.7).
-func (fe *Fences) RefusePendingWrites(ctx context.Context, node string, staysDown ...string) error {
+// have completed.
+func (fe *Fences) RefusePendingWrites(ctx context.Context, node string) error {
+	return fe.refusePendingWrites(ctx, node, true)
+}
+
+// RefuseUnconfirmedWrites is like RefusePendingWrites, but passes over the volumes whose primaries are gone. No node
+// can confirm anything for those volumes, and they keep their pending fence for their next primary (SAFETY §3.7).
+func (fe *Fences) RefuseUnconfirmedWrites(ctx context.Context, node string) error {
+	return fe.refusePendingWrites(ctx, node, false)
+}
+
+func (fe *Fences) refusePendingWrites(ctx context.Context, node string, withoutPrimary bool) error {
 	if err := fe.Current(ctx); err != nil {
 		return err
 	}
@@ -27,12 +36,17 @@ func (fe *Fences) RefusePendingWrites(ctx context.Context, node string, staysDow
 	next := ""
 	fe.Cluster().Read(func(v machines.View) {
 		for _, p := range v.Fencing.PendingCuts() {
-			if x, ok := v.Storage.Volume(p.Volume); ok && p.Node == node && !slices.Contains(names, x.Name) &&
-				!slices.Contains(staysDown, p.Volume) {
-				names = append(names, x.Name)
-				if r, _ := v.Members.Get(x.Config.Primary); r.Status == members.Fenced && r.Name != node {
-					next = "start " + r.Name + ", or if it is also permanently lost, run " + advice.Run("node replace %s", r.Name)
-				}
+			x, ok := v.Storage.Volume(p.Volume)
+			if !ok || p.Node != node || slices.Contains(names, x.Name) {
+				continue
+			}
+			primary, listed := v.Members.Get(x.Config.Primary)
+			if !withoutPrimary && (!listed || primary.Status == members.Fenced) {
+				continue
+			}
+			names = append(names, x.Name)
+			if primary.Status == members.Fenced && primary.Name != node {
+				next = "start " + primary.Name + ", or if it is also permanently lost, run " + advice.Run("node replace %s", primary.Name)
 			}
 		}
 	})

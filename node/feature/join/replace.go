@@ -115,7 +115,7 @@ func (jo *Joins) planReplacement(ctx context.Context, node string, q api.NodeRep
 			"replace node %s: %s; power the node off and confirm that, and then repeat this command", node, services)
 	case !slices.ContainsFunc(steps, func(d placement.Detachment) bool { return d.Delete }):
 		// The writes may be pending on a volume that is about to be deleted, so removeLostNode checks again.
-		err = jo.fences.RefusePendingWrites(ctx, node, keptVolumes(steps)...)
+		err = jo.fences.RefuseUnconfirmedWrites(ctx, node)
 	}
 	return steps, err != nil, err
 }
@@ -137,11 +137,11 @@ func (jo *Joins) removeLostNode(ctx context.Context, node string, q api.NodeRepl
 	if steps, err = jo.detachVolumes(ctx, node, q, steps); err != nil {
 		return out, err
 	}
-	if err := jo.fences.RefusePendingWrites(ctx, node, keptVolumes(steps)...); err != nil {
+	if err := jo.fences.RefuseUnconfirmedWrites(ctx, node); err != nil {
 		return out, err
 	}
 	rec, member := jo.Record(node)
-	if _, err := jo.Apply(ctx, members.Remove{Node: node, KeepReplicas: len(keptVolumes(steps)) > 0}); err != nil {
+	if _, err := jo.Apply(ctx, members.Remove{Node: node, KeepReplicas: slices.ContainsFunc(steps, isKept)}); err != nil {
 		return out, err
 	}
 	methods, err := jo.forgetRemoved(ctx, node)
@@ -188,15 +188,7 @@ func (jo *Joins) detachVolumes(ctx context.Context, node string, q api.NodeRepla
 	return done, nil
 }
 
-// keptVolumes returns the UUIDs of the volumes that stay down and wait for the node's data disk.
-func keptVolumes(steps []placement.Detachment) (ids []string) {
-	for _, d := range steps {
-		if d.Keep {
-			ids = append(ids, d.Volume.Config.UUID)
-		}
-	}
-	return ids
-}
+func isKept(d placement.Detachment) bool { return d.Keep }
 
 // describeReplacement returns the response to the replacement of the node rec.
 func describeReplacement(rec members.Record, steps []placement.Detachment, hadMethods bool) api.NodeReplaced {
