@@ -87,7 +87,7 @@ func forceRisks(p api.ForcePlan, o api.RollbackOptions) (risks []string) {
 func restoreRisks(p api.RestorePlan, o api.RollbackOptions) []string {
 	risks := []string{"changes since the save are undone: nodes, accounts, access rules, reservations, users and credentials " +
 		"return to their saved state, even those that were removed since. Stop all tenants until their volumes are " +
-		"adopted. clusteradm volume adopt lists the volumes that were created after the save"}
+		"recovered. clusteradm volume recover lists the volumes that were created after the save"}
 	if p.Warning != "" {
 		risks = append(risks, p.Warning)
 	}

@@ -66,6 +66,8 @@ type Verdict struct {
 	Unrecorded bool
 	// Discarded reports that Best has a replica that an earlier rollback discarded.
 	Discarded bool
+	// Forked reports that two replicas were served without each other, so that only an operator can choose.
+	Forked bool
 }
 
 // String returns Waits in human-readable form.
@@ -145,12 +147,30 @@ func (v *Verdict) WaitFor(nodes []string) {
 	}
 }
 
+// needs reports whether the replica can acknowledge no write without the replica on node.
+func (c Metadata) needs(node string) bool { return c.Config.InSync(node) }
+
+// Rivals returns the nodes whose replicas belong to another branch of the cluster state than the replica on node.
+// That happens if the system disks were restored from images (SAFETY §6.26).
+func Rivals(node string, seen map[string]Metadata) []string {
+	own := seen[node]
+	return slices.DeleteFunc(slices.Sorted(maps.Keys(seen)), func(n string) bool {
+		other := seen[n]
+		return own.Error != "" || other.Error != "" || !storage.Forked(&own.Config, &other.Config)
+	})
+}
+
 // newestConfig returns the newest configuration that a usable replica has stored, or nil.
 //
 // A data disk may have returned in a node with another name. If all replicas of that configuration were in sync,
 // such a node has one of them, so it takes the place of a member whose replica was not found.
 func newestConfig(seen map[string]Metadata) (newest *core.Config) {
-	nodes := slices.DeleteFunc(slices.Sorted(maps.Keys(seen)), func(n string) bool { return seen[n].Error != "" })
+	nodes := slices.DeleteFunc(slices.Sorted(maps.Keys(seen)), func(n string) bool {
+		// A replica that still needed its rival has acknowledged no write since the fork, whatever its epoch.
+		return seen[n].Error != "" || slices.ContainsFunc(Rivals(n, seen), func(rival string) bool {
+			return seen[n].needs(rival) && !seen[rival].needs(n)
+		})
+	})
 	for _, n := range nodes {
 		if c := seen[n].Config; newest == nil || c.Epoch > newest.Epoch {
 			newest = new(c.Clone())
@@ -196,6 +216,11 @@ func choose(members []string, seen map[string]Metadata) Verdict {
 		return v
 	}
 	v.Best = slices.MinFunc(good, func(a, b string) int { return better(newest, a, b, seen) })
+	for _, rival := range Rivals(v.Best, seen) {
+		if !seen[rival].needs(v.Best) {
+			v.Forked, v.Waits[rival] = true, "it was served without the replica on "+v.Best
+		}
+	}
 	if len(v.Waits) == 0 || mutation.Off(mutation.RestoredHearsCopies) {
 		v.Node = v.Best
 	}
@@ -234,9 +259,14 @@ func better(c *core.Config, a, b string, seen map[string]Metadata) int {
 }
 
 // Returned returns the verdict for a volume whose in-sync replicas are all on dead nodes, and reports whether
-// other nodes have returned with the data disks of those replicas (SAFETY §1.28).
-func Returned(c *core.Config, seen map[string]Metadata) (Verdict, bool) {
+// other nodes have returned with the data disks of those replicas (SAFETY §1.28). A disk that is older than a
+// recorded data generation does not count.
+func Returned(record *storage.Volume, seen map[string]Metadata) (Verdict, bool) {
+	c := &record.Config
 	v := Choose(c.Members(), seen)
+	if slices.ContainsFunc(c.ISR, func(n string) bool { return record.Ages[n] > seen[v.Node].Age }) {
+		return v, false
+	}
 	return v, v.Node != "" && !slices.Contains(c.Members(), v.Node) && seen[v.Node].Config.Lineage == c.Lineage &&
 		len(v.Members) == len(c.Members()) && len(c.Others) == 0
 }

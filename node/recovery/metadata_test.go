@@ -10,10 +10,27 @@ import (
 	"github.com/blockhouse-san/blockhouse/block/replica/core"
 	"github.com/blockhouse-san/blockhouse/internal/mutation"
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 )
 
 func replicaOf(epoch uint64, primary string, isr ...string) Metadata {
 	return Metadata{Config: core.Config{UUID: "u", Epoch: epoch, Primary: primary, ISR: isr, Size: int64(epoch)}, Age: 10}
+}
+
+func without(c Metadata, node string, since uint64) Metadata {
+	c.Config.Others = []core.Other{{Node: node, Since: since}}
+	return c
+}
+
+func TestAnOldCopyOfADataDiskDoesNotReturn(t *testing.T) {
+	t.Parallel()
+	disk := replicaOf(5, "n3", "n3")
+	for recorded, want := range map[uint64]bool{disk.Age: true, disk.Age + 1: false} {
+		record := &storage.Volume{Config: disk.Config, Ages: map[string]uint64{"n3": recorded}}
+		if _, got := Returned(record, map[string]Metadata{"n9": disk}); got != want {
+			t.Errorf("data generation %d is recorded, and the disk with %d returns: %t", recorded, disk.Age, got)
+		}
+	}
 }
 
 func TestChoose(t *testing.T) {
@@ -39,9 +56,13 @@ func TestChoose(t *testing.T) {
 		"who fell behind knows who did not": {map[string]Metadata{"n1": with(replicaOf(6, "n2", "n2", "n3"),
 			func(c *Metadata) { c.Config.Others = []core.Other{{Node: "n1"}} })}, "", "n2,n3", ""},
 		"a disk returns under another name": {map[string]Metadata{"n9": replicaOf(6, "n2", "n2")}, "n9", "", "n9"},
-		"a disk was cloned":                 {map[string]Metadata{"n8": replicaOf(6, "n2", "n2"), "n9": replicaOf(6, "n2", "n2")}, "", "n2", ""},
-		"nobody":                            {nil, "", "n1,n2,n3", ""},
-		"a lost disk":                       {map[string]Metadata{"n1": replicaOf(5, "n1", "n1", "n2"), "n2": {Error: "gone"}}, "", "n2", "n1"},
+		"two replicas were served without each other": {map[string]Metadata{
+			"n1": without(replicaOf(8, "n1", "n1"), "n2", 6), "n2": without(replicaOf(7, "n2", "n2"), "n1", 6)}, "", "n2", "n1"},
+		"a higher epoch that could not be written": {map[string]Metadata{
+			"n1": replicaOf(7, "n1", "n1", "n2"), "n2": without(replicaOf(7, "n2", "n2"), "n1", 6)}, "n2", "", "n2"},
+		"a disk was cloned": {map[string]Metadata{"n8": replicaOf(6, "n2", "n2"), "n9": replicaOf(6, "n2", "n2")}, "", "n2", ""},
+		"nobody":            {nil, "", "n1,n2,n3", ""},
+		"a lost disk":       {map[string]Metadata{"n1": replicaOf(5, "n1", "n1", "n2"), "n2": {Error: "gone"}}, "", "n2", "n1"},
 		"put back to an older state": {map[string]Metadata{"n1": replicaOf(5, "n1", "n1", "n2"),
 			"n2": with(replicaOf(5, "n1", "n1", "n2"), func(c *Metadata) {
 				c.Ages = map[string]uint64{"n1": 11}

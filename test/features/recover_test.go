@@ -196,3 +196,22 @@ func TestAVolumeContinuesFromEachKindOfSource(t *testing.T) {
 	run("lun create db --lun 1 --target " + d.iqn)
 	d.expect(2)
 }
+
+func TestOnlyTheNameOfAVolumeSelectsAnExchange(t *testing.T) {
+	t.Parallel()
+	s := newTenantSite(t, inprocess.New(t, 1).Up())
+	recreate := func(flags string) (deleted string) {
+		deleted = s.volumeNamed("k8s.db").UUID
+		s.admin("volume delete k8s.db --yes")
+		s.tenant("volume create k8s.db --size 1M" + flags)
+		return deleted
+	}
+	s.tenant("volume create k8s.db --size 1M")
+	first := recreate("")
+	s.run(false, "volume recover "+first+" --yes --from "+first, "--as NAME")
+	s.admin("volume recover k8s.db --yes --from " + first)
+	if v := s.volumeNamed("k8s.db"); v.Tenant != "k8s" || v.UUID != first {
+		t.Errorf("the volume is %+v", v)
+	}
+	s.run(false, "volume recover k8s.db --yes --from "+recreate(" --encrypt"), "the copy is not")
+}

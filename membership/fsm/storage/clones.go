@@ -128,7 +128,7 @@ func (s *State) CheckOriginKept(v *Volume) error {
 	if from := s.Deleted[v.Origin.Volume]; from != nil {
 		if x := from.Snapshot(v.Origin.Snapshot); x != nil && s.Pins().Keeps(from, x) {
 			err.Why = "the volume reads from a snapshot of the deleted volume " + from.Name
-			err.Next = "run " + advice.Run("volume recover %s --from %s", from.Name, from.Config.UUID) + " first"
+			err.Next = "run " + advice.Run("volume recover %s --from %s", from.Config.UUID, from.Config.UUID) + " first"
 		}
 	}
 	return err

@@ -23,7 +23,7 @@ func (v *Volume) CheckNotHidden(op string) error {
 	}
 	return &fsm.Error{Kind: fsm.KindRefused, Op: op, Object: v.Name,
 		Why:  "its tenant has deleted the volume, which remains only for its snapshots",
-		Next: "run " + advice.Run("volume recover %s --from %s", v.DeletedName, v.Config.UUID)}
+		Next: "run " + advice.Run("volume recover %s --from %s", v.Config.UUID, v.Config.UUID)}
 }
 
 // KeepsVolume reports whether the snapshot must outlive a tenant's deletion of its volume.

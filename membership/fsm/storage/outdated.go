@@ -2,6 +2,7 @@ package storage
 
 import (
 	"errors"
+	"slices"
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/block/replica"
@@ -29,10 +30,19 @@ func (c *RecordsOutdated) Validate() error {
 }
 
 // IsBehind reports whether a replica has stored a configuration that this record has never had. A replica stores
-// only committed configurations, and each epoch has one primary.
+// only committed configurations.
 func (v *Volume) IsBehind(stored *replica.Config) bool {
-	c := &v.Config
-	return v.State == Ready && !v.Reaches() && (stored.Epoch > c.Epoch || stored.Epoch == c.Epoch && stored.Primary != c.Primary)
+	return v.State == Ready && !v.Reaches() && (stored.Epoch > v.Config.Epoch || Forked(stored, &v.Config))
+}
+
+// Forked reports whether two configurations of one lineage cannot both have been committed in one Raft log. Each
+// epoch has one primary, and no replica is in sync in an epoch in which a later configuration has it out of sync.
+func Forked(a, b *replica.Config) bool {
+	if a.Epoch > b.Epoch {
+		a, b = b, a
+	}
+	leftBefore := func(o replica.Other) bool { return a.InSync(o.Node) && o.Since > 0 && o.Since <= a.Epoch }
+	return a.Lineage == b.Lineage && (a.Epoch == b.Epoch && a.Primary != b.Primary || slices.ContainsFunc(b.Others, leftBefore))
 }
 
 func (c *RecordsOutdated) apply(m *Machine, index uint64) (any, error) {

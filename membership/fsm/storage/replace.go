@@ -210,6 +210,9 @@ func (m *Machine) checkSpare(v *Volume, old string) error {
 	switch {
 	case m.s.Volumes[old] == nil:
 		return noSuchVolume(opReplace, old)
+	case m.s.Volumes[old].Encrypted && !v.Encrypted:
+		return &fsm.Error{Kind: fsm.KindRefused, Op: opReplace, Object: m.s.Volumes[old].Name,
+			Why: "the spare copy " + v.Name + " is not encrypted", Next: "use that volume instead"}
 	case v.State != Ready || v.Unproven() || v.IsView() || v.Rollback != nil:
 		return &fsm.Error{Kind: fsm.KindRefused, Op: opReplace, Object: m.s.Volumes[old].Name,
 			Why: "the spare copy " + v.Name + " is not ready", Next: "run " + advice.Run("volume show %s", v.Name)}
@@ -328,12 +331,17 @@ func (m *Machine) repeatReplacement(index uint64, v *Volume, r Replacement) *Vol
 		r.Name = "replaced-" + v.Config.UUID
 	}
 	next := m.s.Volumes[r.By]
-	if v.IsHidden() || m.s.checkKept(&r) != nil || next != nil && (next.State != Ready || next.Identity.UUID != "" || next == v) {
+	undone := next != nil && next.IsReplaced() && next.Replaced.By == v.Config.UUID // v has given the identity back
+	if v.IsHidden() || m.s.checkKept(&r) != nil || next != nil && (next.State != Ready || next.Identity.UUID != "" && !undone || next == v) {
 		return v
 	}
 	r.Unrecorded, r.DeletedLUNs = next == nil, ""
 	if next != nil {
-		m.inheritFromOriginal(index, m.s.renewVolume(next), v)
+		next = m.s.renewVolume(next)
+		if undone {
+			next.Replaced = nil
+		}
+		m.inheritFromOriginal(index, next, v)
 	} else {
 		var luns []string
 		for _, l := range m.s.LUNsOf(v.Config.UUID) {

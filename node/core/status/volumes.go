@@ -372,6 +372,9 @@ func downAdvice(p View, v *api.Volume) (code api.ProblemCode, action, command st
 func restoredAdvice(v *api.Volume, waits recovery.Verdict) (action, command string) {
 	away, unreadable := waits.Waiting()
 	switch {
+	case waits.Forked:
+		return "two replicas may each have writes that the other one is missing, so choose one; the other one is set aside",
+			recovery.ListCommand(v.Name)
 	case waits.Discarded && len(away) > 0:
 		return "bring " + strings.Join(away, " and ") + " back online, because the newest replica may be there; " +
 			"only if that is permanently impossible, force-promote the replica on " + waits.Best, "clusteradm node list"

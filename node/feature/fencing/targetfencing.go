@@ -12,6 +12,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/fencing"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/ipc"
 )
 
@@ -19,16 +20,17 @@ import (
 // in flight to the disk of a target. The volume is suspended for all initiators until those writes
 // have completed.
 func (fe *Fences) RefusePendingWrites(ctx context.Context, node string) error {
-	return fe.refusePendingWrites(ctx, node, true)
+	return fe.refusePendingWrites(ctx, node, func(*storage.Volume) bool { return true })
 }
 
-// RefuseUnconfirmedWrites is like RefusePendingWrites, but passes over the volumes whose primaries are gone. No node
+// RefuseUnconfirmedWrites is like RefusePendingWrites, but passes over the volumes that no replica can serve. No node
 // can confirm anything for those volumes, and they keep their pending fence for their next primary (SAFETY §3.7).
 func (fe *Fences) RefuseUnconfirmedWrites(ctx context.Context, node string) error {
-	return fe.refusePendingWrites(ctx, node, false)
+	p := fe.View(ctx)
+	return fe.refusePendingWrites(ctx, node, func(v *storage.Volume) bool { return len(p.Assess(v).States().Able) > 0 })
 }
 
-func (fe *Fences) refusePendingWrites(ctx context.Context, node string, withoutPrimary bool) error {
+func (fe *Fences) refusePendingWrites(ctx context.Context, node string, counts func(*storage.Volume) bool) error {
 	if err := fe.Current(ctx); err != nil {
 		return err
 	}
@@ -37,15 +39,11 @@ func (fe *Fences) refusePendingWrites(ctx context.Context, node string, withoutP
 	fe.Cluster().Read(func(v machines.View) {
 		for _, p := range v.Fencing.PendingCuts() {
 			x, ok := v.Storage.Volume(p.Volume)
-			if !ok || p.Node != node || slices.Contains(names, x.Name) {
-				continue
-			}
-			primary, listed := v.Members.Get(x.Config.Primary)
-			if !withoutPrimary && (!listed || primary.Status == members.Fenced) {
+			if !ok || p.Node != node || slices.Contains(names, x.Name) || !counts(&x) {
 				continue
 			}
 			names = append(names, x.Name)
-			if primary.Status == members.Fenced && primary.Name != node {
+			if primary, _ := v.Members.Get(x.Config.Primary); primary.Status == members.Fenced && primary.Name != node {
 				next = "start " + primary.Name + ", or if it is also permanently lost, run " + advice.Run("node replace %s", primary.Name)
 			}
 		}

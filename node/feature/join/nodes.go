@@ -128,5 +128,5 @@ func refuseLastDeletedReplica(st *storage.State, node string) error {
 	return api.Errorf(api.CodeRefused, advice.Run("volume delete --now %s", id),
 		"%s has the only in-sync replica of these deleted volumes, which could then no longer be undeleted: %s. "+
 			"To keep %s, run %s and move it. Otherwise erase it, and repeat this command",
-		node, strings.Join(names, ", "), names[0], advice.Run("volume recover %s --from %s", names[0], id))
+		node, strings.Join(names, ", "), names[0], advice.Run("volume recover %s --from %s", id, id))
 }

@@ -155,7 +155,9 @@ func (jo *Joins) removeLostNode(ctx context.Context, node string, q api.NodeRepl
 		}
 	}
 	if !member {
-		return api.NodeReplaced{APIVersion: api.Version, Message: "node " + node + " was already removed"}, nil
+		out = describeVolumes(node, steps)
+		out.Message = "node " + node + " was already removed"
+		return out, nil
 	}
 	out = describeReplacement(rec, steps, methods)
 	jo.Event("node.replaced", out.Message, map[string]any{"node": node})
@@ -190,8 +192,8 @@ func (jo *Joins) detachVolumes(ctx context.Context, node string, q api.NodeRepla
 
 func isKept(d placement.Detachment) bool { return d.Keep }
 
-// describeReplacement returns the response to the replacement of the node rec.
-func describeReplacement(rec members.Record, steps []placement.Detachment, hadMethods bool) api.NodeReplaced {
+// describeVolumes returns the part of the response to a replacement that concerns the volumes.
+func describeVolumes(node string, steps []placement.Detachment) api.NodeReplaced {
 	out := api.NodeReplaced{APIVersion: api.Version}
 	note := func(text string) { out.Notes = append(out.Notes, text) }
 	var deleted, down, pinned []string
@@ -200,22 +202,30 @@ func describeReplacement(rec members.Record, steps []placement.Detachment, hadMe
 			deleted = append(deleted, v.Name)
 		} else if d.Keep {
 			down = append(down, v.Name)
-		} else if v.Stay && v.Config.Preferred == rec.Name {
+		} else if v.Stay && v.Config.Preferred == node {
 			pinned = append(pinned, v.Name)
 		}
 	}
-	out.Message = fmt.Sprintf("node %s was removed; replicas to rebuild: %d", rec.Name, len(steps)-len(deleted)-len(down))
+	out.Message = fmt.Sprintf("node %s was removed; replicas to rebuild: %d", node, len(steps)-len(deleted)-len(down))
 	if len(deleted) > 0 {
 		note("these volumes were lost with the node and are deleted: " + strings.Join(deleted, ", "))
 	}
 	if len(down) > 0 {
 		note("these volumes stay down until a machine joins with the node's data disk: " + strings.Join(down, ", ") +
-			"; if that disk is lost, choose another source with " + recovery.ListCommand(down[0]))
+			"; if that disk is lost, choose another source with " + recovery.ListCommand(down[0]) +
+			" and repeat this command before the new machine joins")
 	}
 	if len(pinned) > 0 {
-		note("these volumes are no longer pinned to " + rec.Name + ": " + strings.Join(pinned, ", ") +
+		note("these volumes are no longer pinned to " + node + ": " + strings.Join(pinned, ", ") +
 			"; after the rebuild, you can pin them with clusteradm volume handover --stay")
 	}
+	return out
+}
+
+// describeReplacement returns the response to the replacement of the node rec.
+func describeReplacement(rec members.Record, steps []placement.Detachment, hadMethods bool) api.NodeReplaced {
+	out := describeVolumes(rec.Name, steps)
+	note := func(text string) { out.Notes = append(out.Notes, text) }
 	if hadMethods {
 		note("the node's fence methods were deleted, because they refer to the old machine; " +
 			"after the join, run " + advice.Run("fence method set %s", rec.Name))

@@ -1,6 +1,7 @@
 package site
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"strings"
@@ -19,7 +20,11 @@ const clockTolerance = time.Minute
 
 // findReplica decides whether a volume is recovered from the replicas that it has left on this cluster's nodes.
 func (p *planner) findReplica(v *lostVolume) {
-	i := slices.IndexFunc(p.replicas, func(l volumerecovery.Lost) bool { return l.UUID == v.record.Config.UUID && l.Newest.HasData() })
+	i := slices.IndexFunc(p.replicas, func(l volumerecovery.Lost) bool {
+		label := &l.Newest.Label
+		replaced := label.State != nil && label.State.Replaced != nil
+		return cmp.Or(label.Identity.UUID, l.UUID) == v.record.IdentityUUID() && !replaced && l.Newest.HasData()
+	})
 	if i < 0 || v.State != api.SitePending {
 		return
 	}
@@ -28,6 +33,8 @@ func (p *planner) findReplica(v *lostVolume) {
 	switch {
 	case !p.request.At.IsZero():
 		p.passOver(v, "the recovery is bounded by --at")
+	case l.UUID != v.record.Config.UUID:
+		p.passOver(v, "it was restored in place after the save")
 	case l.Newest.Label.Encrypted:
 		p.passOver(v, "it is encrypted with a key of the lost cluster")
 	case verdict.Best == "" || verdict.Discarded || verdict.Epoch < v.record.Config.Epoch:

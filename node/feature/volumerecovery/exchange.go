@@ -64,9 +64,9 @@ func (m *Recovery) prepareSpare(ctx context.Context, who api.Principal, old *sto
 	}
 	switch x.CopyStep {
 	case api.StepUndelete:
-		err = m.Undelete(ctx, who, id, temporaryName(id))
+		err = m.Undelete(ctx, who, id, temporaryName(old, id))
 	case api.StepAdopt:
-		_, err = m.volumeAdopt(ctx, who, api.Named[api.VolumeAdopt]{Name: id, Body: api.VolumeAdopt{As: temporaryName(id)}})
+		_, err = m.volumeAdopt(ctx, who, api.Named[api.VolumeAdopt]{Name: id, Body: api.VolumeAdopt{As: temporaryName(old, id)}})
 	default: // it is a volume already
 	}
 	if err != nil {
@@ -88,7 +88,7 @@ func (m *Recovery) prepareSpare(ctx context.Context, who api.Principal, old *sto
 
 // findSpare returns the spare copy of v with the given UUID.
 func (m *Recovery) findSpare(ctx context.Context, v *storage.Volume, id string) (spare, error) {
-	if x := m.Storage().Volumes[id]; x != nil && x.Name == temporaryName(id) { // an earlier request was interrupted
+	if x := m.Storage().Volumes[id]; x != nil && x.Name == temporaryName(v, id) { // an earlier request was interrupted
 		return spare{RecoverySource: api.RecoverySource{From: id, Nodes: x.Config.Members()}, size: x.Config.Size}, nil
 	}
 	all, silent := m.spareCopies(ctx)
@@ -100,6 +100,9 @@ func (m *Recovery) findSpare(ctx context.Context, v *storage.Volume, id string) 
 	case all[i].Step != api.StepExchange:
 		return spare{}, api.Errorf(api.CodeRefused, recovery.ListCommand(v.Name), "volume %s cannot continue from spare copy %s: %s",
 			v.Name, id, cmp.Or(all[i].Obstacle, "it must be promoted"))
+	case all[i].plain && v.Encrypted:
+		return spare{}, api.Errorf(api.CodeRefused, recovery.Command(v.Name, id)+" --as NAME",
+			"volume %s cannot continue from spare copy %s, because the volume is encrypted and the copy is not", v.Name, id)
 	}
 	return all[i], nil
 }

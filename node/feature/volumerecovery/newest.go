@@ -193,7 +193,7 @@ func (m *Recovery) withUnlistedReplica() (out []string) {
 // recordReturned makes the nodes that have returned with the data disks of a volume its members, and reports whether
 // it did. The next round then promotes the newest replica. silent lists the nodes that are missing from seen.
 func (m *Recovery) recordReturned(ctx context.Context, v *storage.Volume, seen map[string]recovery.Metadata, silent []string) bool {
-	verdict, returned := recovery.Returned(&v.Config, seen)
+	verdict, returned := recovery.Returned(v, seen)
 	if !returned || len(silent) > 0 || len(m.Assess(v).States().Dead) < len(v.Config.ISR) {
 		return false
 	}

@@ -14,6 +14,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
 	"github.com/blockhouse-san/blockhouse/node/feature/volumes"
+	"github.com/blockhouse-san/blockhouse/node/recovery"
 )
 
 // guardPromotion returns an error if c would put older data under a user of the volume. It also
@@ -121,6 +122,11 @@ func (m *Recovery) forcedLineage(ctx context.Context, v *storage.Volume, node st
 	from := known.LastInSync(node)
 	if newest {
 		from = core.NoEpoch
+	} else if v.Unproven() {
+		all, _ := m.queryReplicas(ctx, []storage.Volume{*v})
+		if len(recovery.Rivals(node, all[id])) > 0 {
+			from = 0 // the epochs of two branches cannot be compared
+		}
 	}
 	return core.ForcedLineage(uuid.NewString(), known.Lineage, from)
 }

@@ -28,6 +28,9 @@ func (m *Recovery) listSources(ctx context.Context, _ api.Principal, q api.Recov
 	}
 	spares, silent := m.spareCopies(ctx)
 	for _, x := range spares {
+		if v == nil && x.From == q.Name {
+			x.Step = x.CopyStep // the UUID of a spare copy does not name the live volume that it could replace
+		}
 		if x.Volume == out.Volume || v == nil && x.From == q.Name {
 			others = append(others, x.RecoverySource)
 		}
@@ -89,6 +92,9 @@ func (m *Recovery) replicaSources(ctx context.Context, v *storage.Volume) (out [
 
 // lacksAfterRollback describes the data that a replica of a volume with an outdated record is missing.
 func lacksAfterRollback(v recovery.Verdict, files recovery.Metadata) string {
+	if v.Forked {
+		return "any writes that the other replicas took without it"
+	}
 	if files.Config.Epoch < v.Epoch {
 		return "the writes since it fell behind"
 	}

@@ -27,6 +27,8 @@ type spare struct {
 	// of is the live volume that the copy can continue, or nil.
 	of   *storage.Volume
 	size int64
+	// plain is set if the copy is known to be unencrypted.
+	plain bool
 }
 
 func isRecorded(s *storage.State, id string) bool {
@@ -55,13 +57,15 @@ func liveVolume(s *storage.State, id, name string) *storage.Volume {
 }
 
 // temporaryName returns the name that a spare copy has between its adoption and its exchange with a volume.
-func temporaryName(id string) string { return "recovering-" + id }
+func temporaryName(of *storage.Volume, id string) string {
+	return strings.TrimPrefix(of.Owner+".recovering-"+id, ".")
+}
 
 // spareCopies returns the spare copies on the nodes that respond, beginning with the newest, and the other nodes.
 func (m *Recovery) spareCopies(ctx context.Context) (all []spare, silent []string) {
 	strays, silent := m.allStrays(ctx)
 	s := m.Storage()
-	add := func(of *storage.Volume, size int64, x api.RecoverySource) {
+	add := func(of *storage.Volume, size int64, plain bool, x api.RecoverySource) {
 		x.Kind, x.Step = spareKind, cmp.Or(x.Step, x.CopyStep)
 		if of != nil && x.Step != api.StepPromote {
 			x.Volume, x.Step = of.Name, api.StepExchange
@@ -69,7 +73,7 @@ func (m *Recovery) spareCopies(ctx context.Context) (all []spare, silent []strin
 		if x.Obstacle != "" {
 			x.Step, x.CopyStep = "", ""
 		}
-		all = append(all, spare{x, of, size})
+		all = append(all, spare{x, of, size, plain})
 	}
 	for id, v := range s.Deleted {
 		x := api.RecoverySource{From: id, Volume: v.Name, Nodes: v.Config.Members(), Time: v.Kept.At, CopyStep: api.StepUndelete,
@@ -77,17 +81,17 @@ func (m *Recovery) spareCopies(ctx context.Context) (all []spare, silent []strin
 		if !v.Kept.Until.IsZero() {
 			x.Origin += ", and is erased at " + v.Kept.Until.Format(time.RFC3339)
 		}
-		add(liveVolume(s, id, v.Name), v.Config.Size, x)
+		add(liveVolume(s, id, v.Name), v.Config.Size, !v.Encrypted, x)
 	}
 	for id, v := range s.Volumes {
 		x := api.RecoverySource{From: id, Volume: v.Name, Nodes: v.Config.Members()}
 		switch of := liveVolume(s, id, ""); {
 		case v.IsHidden():
 			x.Volume, x.Origin, x.CopyStep = v.DeletedName, "its tenant has deleted it", api.StepUndelete
-			add(liveVolume(s, id, v.DeletedName), v.Config.Size, x)
+			add(liveVolume(s, id, v.DeletedName), v.Config.Size, !v.Encrypted, x)
 		case v.IsReplaced() && of != nil:
 			x.Origin = "a recovery has replaced it, and it is kept as volume " + v.Name
-			add(of, v.Config.Size, x)
+			add(of, v.Config.Size, !v.Encrypted, x)
 		}
 	}
 	aside := m.setAsideReplicas(ctx)
@@ -97,7 +101,7 @@ func (m *Recovery) spareCopies(ctx context.Context) (all []spare, silent []strin
 		if l.SetAside.Partial {
 			x.Lacks = "a part of an interrupted resync, so it mixes old and new blocks"
 		}
-		add(liveVolume(s, l.SetAside.VolumeUUID, l.Name), l.Size, x)
+		add(liveVolume(s, l.SetAside.VolumeUUID, l.Name), l.Size, false, x)
 	}
 	for _, l := range lostVolumes(strays) {
 		if isRecorded(s, l.UUID) || slices.ContainsFunc(aside, func(x api.LostVolume) bool { return x.UUID == l.UUID }) {
@@ -108,13 +112,13 @@ func (m *Recovery) spareCopies(ctx context.Context) (all []spare, silent []strin
 		if len(l.Replicas) == 0 {
 			x.Obstacle = l.Cause
 		}
-		add(liveVolume(s, cmp.Or(l.Newest.Label.Identity.UUID, l.UUID), l.Name), l.Size, x)
+		add(liveVolume(s, cmp.Or(l.Newest.Label.Identity.UUID, l.UUID), l.Name), l.Size, !l.Newest.Label.Encrypted, x)
 	}
 	leases := m.Table.Leases()
 	for _, node := range slices.Sorted(maps.Keys(leases)) {
 		for _, id := range status.SetAsideReportOf(leases[node]).Unlisted {
 			if v := s.Volumes[id]; v != nil && leases[node].Left > 0 {
-				add(v, v.Config.Size, api.RecoverySource{From: node, Volume: v.Name, Nodes: []string{node}, Step: api.StepPromote,
+				add(v, v.Config.Size, !v.Encrypted, api.RecoverySource{From: node, Volume: v.Name, Nodes: []string{node}, Step: api.StepPromote,
 					Origin: "the record of its volume does not list it"})
 			}
 		}

@@ -11,6 +11,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/block/replica/core"
 	"github.com/blockhouse-san/blockhouse/internal/env"
 	"github.com/blockhouse-san/blockhouse/internal/referee"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 )
 
 // cluster holds the simulated nodes, Raft log and clients.
@@ -122,6 +123,8 @@ func (n *node) start() {
 		o.IdleTime = 10 * time.Second
 	}
 	d := n.part.read()
+	c.check("a replica is never ahead of its record", !(&storage.Volume{State: storage.Ready, Config: c.log.rec}).IsBehind(&d.Config),
+		"%s has stored %+v, and the record is %+v", n.name, d.Config, c.log.rec)
 	if n.marked {
 		n.part.write(core.SyncInterrupted(&d))
 		n.marked = false

@@ -74,7 +74,8 @@ async function fenceOf(context: Context, node: string): Promise<Pick<api.Fence, 
 async function recoveryForm({ act, get, args: [name], flags }: Parameters<Form["open"]>[0]): Promise<Action> {
   const { from, as } = flags;
   const [repository, id] = from.split("/");
-  if (id) return as ? act.restoreBackup({ repository, id }) : act.restoreBackupInPlace({ repository, id, volume: name });
+  if (id)
+    return as ? act.restoreBackup({ repository, id }) : act.restoreBackupInPlace({ repository, id, volume: name });
   const { items, volume } = await get<api.RecoverySources>(`${route`/v1/recovery/${name}`}?skip_backups=1`);
   const source = found(items?.find((item) => item.from === from));
   const step = as ? source.copy_step : source.step;
