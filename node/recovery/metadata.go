@@ -66,7 +66,8 @@ type Verdict struct {
 	Unrecorded bool
 	// Discarded reports that Best has a replica that an earlier rollback discarded.
 	Discarded bool
-	// Forked reports that two replicas were served without each other, so that only an operator can choose.
+	// Forked reports that only an operator can choose, because two replicas were served without each other, or
+	// because nodes have exchanged their disks.
 	Forked bool
 }
 
@@ -216,6 +217,13 @@ func choose(members []string, seen map[string]Metadata) Verdict {
 		return v
 	}
 	v.Best = slices.MinFunc(good, func(a, b string) int { return better(newest, a, b, seen) })
+	if len(v.Waits) == 0 && !slices.ContainsFunc(good, func(n string) bool { return seen[n].Config.Epoch >= v.Epoch }) {
+		for n, c := range seen { // the primary stores each configuration, so its disk is now in another node
+			if c.Error == "" && c.Config.Epoch == v.Epoch {
+				v.Forked, v.Waits[n] = true, "it seems to have the data disk of another node"
+			}
+		}
+	}
 	for _, rival := range Rivals(v.Best, seen) {
 		if !seen[rival].needs(v.Best) {
 			v.Forked, v.Waits[rival] = true, "it was served without the replica on "+v.Best

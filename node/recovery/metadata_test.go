@@ -60,6 +60,8 @@ func TestChoose(t *testing.T) {
 			"n1": without(replicaOf(8, "n1", "n1"), "n2", 6), "n2": without(replicaOf(7, "n2", "n2"), "n1", 6)}, "", "n2", "n1"},
 		"a higher epoch that could not be written": {map[string]Metadata{
 			"n1": replicaOf(7, "n1", "n1", "n2"), "n2": without(replicaOf(7, "n2", "n2"), "n1", 6)}, "n2", "", "n2"},
+		"two nodes have exchanged their disks": {map[string]Metadata{
+			"n1": without(replicaOf(7, "n2", "n2"), "n1", 6), "n2": replicaOf(5, "n2", "n1", "n2")}, "", "n1", "n2"},
 		"a disk was cloned": {map[string]Metadata{"n8": replicaOf(6, "n2", "n2"), "n9": replicaOf(6, "n2", "n2")}, "", "n2", ""},
 		"nobody":            {nil, "", "n1,n2,n3", ""},
 		"a lost disk":       {map[string]Metadata{"n1": replicaOf(5, "n1", "n1", "n2"), "n2": {Error: "gone"}}, "", "n2", "n1"},

@@ -97,7 +97,7 @@ func TestRestoreGetsWhatADamagedRepositoryHas(t *testing.T) {
 	t.Log("a lost range of the incremental backup has the data of the full backup")
 	bucket.flipBit(t, "data/"+incremental)
 	inPlace := "volume recover db --from r/" + incremental + " --skip-damaged"
-	j = job(inPlace + " --yes")
+	j = job("backup restore r " + incremental + " db --in-place --skip-damaged --yes")
 	if j.State != api.TaskFailed || j.Loss == nil || j.Loss.Bytes != 2*part || !strings.HasSuffix(j.Next, inPlace) {
 		t.Fatalf("the restore must list its loss before it replaces the volume: %s", cluster.JSON(j))
 	}

@@ -55,6 +55,9 @@ func (c *Config) LastInSync(node string) uint64 {
 // that the volume with the record c does not have. The record must belong to another history than d.
 func (d *Durable) Diverged(node string, c *Config) bool {
 	last := d.Config.LastInSync(node)
+	if d.Boot != "" && len(d.Config.ISR) > 0 && !slices.Contains(d.Config.Members(), node) {
+		return true // the disk had another node's name, so nothing shows how new the replica is
+	}
 	if d.Boot == "" || last == 0 {
 		return false
 	}

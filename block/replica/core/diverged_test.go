@@ -39,6 +39,7 @@ func TestDiverged(t *testing.T) {
 		{"it has missed two promotions", ahead, forced("l2", NoEpoch), true},
 		{"promoted by an earlier release", together, record("l2"), true},
 		{"never complete", blank, forced("l1", 1), false},
+		{"the disk of another node", stored([]string{"n9"}), forced("l1", 10), true},
 		{"written without the survivor", ahead, rolledBack, true},
 		{"the write is only in the activity log", logged, rolledBack, true},
 		{"not written without the survivor", idle, rolledBack, false},

@@ -194,7 +194,7 @@ func (r NodeReplacement) refuseDeletion(v *storage.Volume) error {
 	obstacles := r.Uses(v.Config.UUID).Without(func(u storage.Use) bool {
 		if u.Kind == storage.UsedByClone {
 			clone := r.View.Storage.VolumeByName(u.Name)
-			return clone == nil || slices.Equal(clone.Config.Members(), []string{r.Node})
+			return clone == nil || slices.Equal(clone.Config.Members(), []string{r.Node}) && !r.shouldKeep(clone)
 		}
 		return u.Kind == storage.UsedByLUN
 	}).Obstacles(storage.OpDelete)

@@ -37,7 +37,7 @@ func (p *planner) findReplica(v *lostVolume) {
 		p.passOver(v, "it was restored in place after the save")
 	case l.Newest.Label.Encrypted:
 		p.passOver(v, "it is encrypted with a key of the lost cluster")
-	case verdict.Best == "" || verdict.Discarded || verdict.Epoch < v.record.Config.Epoch:
+	case verdict.Best == "" || verdict.Discarded || verdict.Forked || verdict.Epoch < v.record.Config.Epoch:
 		p.passOver(v, "it may have been out of sync")
 	case len(v.usable) > 0 && l.Seen[verdict.Best].Written.Add(clockTolerance).Before(v.usable[0].Time):
 		p.passOver(v, "it is older than the backup")

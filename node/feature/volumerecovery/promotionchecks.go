@@ -124,7 +124,7 @@ func (m *Recovery) forcedLineage(ctx context.Context, v *storage.Volume, node st
 		from = core.NoEpoch
 	} else if v.Unproven() {
 		all, _ := m.queryReplicas(ctx, []storage.Volume{*v})
-		if len(recovery.Rivals(node, all[id])) > 0 {
+		if len(recovery.Rivals(node, all[id])) > 0 || recovery.Choose(v.Config.Members(), all[id]).Forked {
 			from = 0 // the epochs of two branches cannot be compared
 		}
 	}

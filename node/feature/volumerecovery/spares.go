@@ -96,8 +96,9 @@ func (m *Recovery) spareCopies(ctx context.Context) (all []spare, silent []strin
 	}
 	aside := m.setAsideReplicas(ctx)
 	for _, l := range aside {
-		x := api.RecoverySource{From: l.UUID, Volume: l.Name, Nodes: l.Replicas, Time: l.SetAside.Time, CopyStep: api.StepAdopt,
-			Origin: "it was set aside after " + l.SetAside.Reason}
+		x := api.RecoverySource{From: l.UUID, Volume: l.Name, Nodes: l.Replicas, CopyStep: api.StepAdopt,
+			Origin: "it was set aside at " + l.SetAside.Time.Format(time.RFC3339) + " after " + l.SetAside.Reason,
+			Lacks:  "all writes since the volume continued without it"}
 		if l.SetAside.Partial {
 			x.Lacks = "a part of an interrupted resync, so it mixes old and new blocks"
 		}
