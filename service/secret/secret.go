@@ -29,9 +29,14 @@ var (
 	publicName = regexp.MustCompile(`_(file|path|dir|script|empty)$`)
 	// secretOption is narrower, because a database has many options such as default_password_lifetime.
 	secretOption = regexp.MustCompile(`(password|passwd|passphrase|_pwd|secret|token|(secret|access)_key|filekey|sst_auth)$`)
-	// commandLine matches a value with an option, a variable of the environment or an HTTP header. An agent
-	// passes such a value to a program, which may take a secret in any syntax.
-	commandLine = regexp.MustCompile(`(^|\s)(--?[A-Za-z]|[A-Z_][A-Z0-9_]*=|[A-Za-z-]+: )`)
+	// plainWord matches a name, a number, a path, an address or a list of them.
+	plainWord = regexp.MustCompile(`^[\pL\w./:,+*\[\]-]*$`)
+	// optionOrURL matches the plain words that can still contain a secret, such as -pSECRET.
+	optionOrURL = regexp.MustCompile(`^--?[A-Za-z]|://`)
+	// publicOption matches the name of an option of a mount or an export.
+	publicOption = regexp.MustCompile(`^[a-z][a-z0-9_.-]*$`)
+	// credentialOption matches the name of such an option if its value may be a secret.
+	credentialOption = regexp.MustCompile(`pass|pw|secret|token|key|auth`)
 )
 
 // identifying are the parameters by which the cluster recognizes disks, addresses and programs.
@@ -51,12 +56,28 @@ func Evident(kind, key, value string) bool {
 	switch {
 	case value == "" || Identifies(key):
 		return false
-	case len(redact.Passwords(value)) > 0, strings.HasPrefix(kind, "ocf:") && commandLine.MatchString(value):
+	case len(redact.Passwords(value)) > 0, strings.HasPrefix(kind, "ocf:") && !isPlain(name, value):
 		return true
 	case kind == "mariadb" || kind == "mysql":
 		return secretOption.MatchString(name) && !strings.HasSuffix(name, "expired_password")
 	}
 	return secretName.MatchString(name) && !publicName.MatchString(name)
+}
+
+// isPlain reports whether the value of an agent's parameter is too simple to contain a secret among other
+// text. An agent passes any other value to a program, which may take a secret in any syntax.
+func isPlain(name, value string) bool {
+	isWord := func(s string) bool { return plainWord.MatchString(s) && !optionOrURL.MatchString(s) }
+	if name != "options" {
+		return isWord(value)
+	}
+	for option := range strings.SplitSeq(value, ",") {
+		key, setting, assigns := strings.Cut(option, "=")
+		if !isWord(key) || assigns && (!isWord(setting) || !publicOption.MatchString(key) || credentialOption.MatchString(key)) {
+			return false
+		}
+	}
+	return true
 }
 
 // Names returns the sorted names of the secret parameters of a resource.

@@ -20,7 +20,9 @@ func TestEvident(t *testing.T) {
 		{"ocf:a:b", "test_passwd=x test_pass=x monpassword=x secret=x API_Token=x dsn=mysql://u:x@db/a args=--password=x", true},
 		{"ocf:a:b", "password= password_file=/x check_passwd_use_empty=1 smb_passdb_backend=x key_file=/x device=//u/x,pass=1", false},
 		{"ocf:a:b", "run_opts=-e~PGPASSWORD=x args=-px env=DB_AUTH=x header=Authorization:~x", true},
-		{"ocf:a:b", "options=rw,fsid=0 nice=-5 nodes=a~b image=registry:5000/a-b", false},
+		{"ocf:a:b", `a=app:x@tcp(db:3306)/app a=scott/x@orcl a={"password":"x"} a=password~=~x a=redis-cli~auth~x a=dbpass=x`, true},
+		{"ocf:a:b", `a=https://h/hook?key=x a=https://x@h/a a=https://h/hook/x a=app~"--key"~x options=ro,dbpass=x options=-px options=A=x`, true},
+		{"ocf:a:b", "options=rw,fsid=0,sec=krb5:sys nice=-5 nodes=a,b image=registry:5000/a-b clientspec=* clientspec=[fd00::]/64", false},
 		{"mariadb", "ssl-passphrase=x report-password=x wsrep_sst_auth=x hashicorp-key-management-token=x", true},
 		{"mysql", "default-password-lifetime=9 innodb-ft-min-token-size=2 old-passwords=0 disconnect-on-expired-password=1", false},
 		{"fs", "options=ro,password=x", true},
@@ -45,13 +47,13 @@ func TestSealAndOpen(t *testing.T) {
 	t.Parallel()
 	key, _ := seal.New(rand.Reader)
 	other, _ := seal.New(rand.Reader)
-	spec := example("first secret", "second secret")
+	spec := example("first-secret", "second-secret")
 	sealed, err := Seal(spec, nil, key)
-	if text, _ := json.Marshal(sealed); err != nil || strings.Contains(string(text), " secret") || !Locked(&sealed) {
+	if text, _ := json.Marshal(sealed); err != nil || strings.Contains(string(text), "-secret") || !Locked(&sealed) {
 		t.Fatalf("sealed: %s, %v", text, err)
 	}
 	open, err := Open(&sealed, key)
-	if err != nil || !reflect.DeepEqual(open.Resources, example("first secret", "second secret").Resources) ||
+	if err != nil || !reflect.DeepEqual(open.Resources, example("first-secret", "second-secret").Resources) ||
 		!reflect.DeepEqual(spec.Resources, open.Resources) || Locked(&open) || !Locked(&sealed) {
 		t.Fatalf("opened: %+v, %v", open, err)
 	}
@@ -65,7 +67,7 @@ func TestSealAndOpen(t *testing.T) {
 	}
 
 	same, _ := Seal(spec, &open, other)
-	changed, _ := Seal(example("first secret", "new"), &open, key)
+	changed, _ := Seal(example("first-secret", "new"), &open, key)
 	if !service.SameSecrets(&same, &sealed) || service.SameSecrets(&changed, &sealed) {
 		t.Errorf("the ID was %s; it is %s for the same values and %s for others", sealed.Sealed.ID, same.Sealed.ID,
 			changed.Sealed.ID)
