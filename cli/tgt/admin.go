@@ -651,15 +651,22 @@ func (a *admin) dump() error {
 			a.printf("\tstate offline\n")
 		}
 		addrs, names := split(&t.ACL)
-		if (len(addrs)+len(names) == 0 || t.ACL.Closed && !t.ACL.Open) && !t.Offline {
+		if (len(addrs)+len(names) == 0 || isClosed(&t.ACL)) && !t.Offline {
 			// Like the original tool, --execute allows all initiators if a target has no rule. The file
 			// cannot express a closed ACL either.
 			a.printf("\t# no initiator may log in; add an access rule and remove the next line\n\tstate offline\n")
+		}
+		if isClosed(&t.ACL) {
+			a.print("\t# the ACL is closed, which this file cannot express: the next rules would admit every host that matches them\n")
 		}
 		for _, x := range addrs {
 			a.printf("\tinitiator-address %s\n", x)
 		}
 		for _, x := range names {
+			if account := t.ACL.Accounts[x]; account != "" {
+				a.printf("\t# the next name may use only the account %s, which this file cannot express; restore that with %s\n",
+					account, tieCommand(t.IQN, x, account))
+			}
 			a.printf("\tinitiator-name %s\n", x)
 		}
 		a.printf("</target>\n\n")

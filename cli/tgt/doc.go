@@ -32,6 +32,9 @@ type IO struct {
 	reset    bool   // unset the parameter, so that it follows its default
 	alias    string // alias of the target being created
 	creating bool   // the command is one of several that create a target, so the ACL is still incomplete
+
+	// rules has further bind and unbind commands for the same target, which take effect together with this one.
+	rules [][]string
 }
 
 // Exit codes of tgtadm.

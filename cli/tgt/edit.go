@@ -22,24 +22,15 @@ func (a *admin) edit(p *plan, t *confTarget, have *api.Target, was targetSetting
 	}
 	a.editLUNs(p, t, have, &was, &now, &there)
 
-	// Add rules and accounts before removing the old ones, because a target without rules admits no
-	// initiator, and a target without accounts requires no authentication.
-	for _, r := range now.Rules {
-		if !hasRule(was.Rules, r) && !hasRule(there.Rules, r) {
-			p.target(n, "bind", strings.Fields(r)...)
-		}
-	}
-	for _, r := range was.Rules {
-		if !hasRule(now.Rules, r) && hasRule(there.Rules, r) {
-			p.target(n, "unbind", strings.Fields(r)...)
-		}
-	}
+	// Bind accounts before changing the rules, and unbind them afterward, because a target without
+	// accounts requires no authentication.
 	for _, u := range t.incoming {
 		if _, bound := there.Incoming[u[0]]; !bound && was.Incoming[u[0]] == "" {
 			p.account(u, "--lld", "iscsi")
 			p.bind(n, "bind", u[0])
 		}
 	}
+	p.editRules(n, was.Rules, now.Rules, there.Rules)
 	for _, u := range keysOf(was.Incoming, nil) {
 		if _, bound := there.Incoming[u]; bound && now.Incoming[u] == "" {
 			p.bind(n, "unbind", u)
@@ -55,6 +46,24 @@ func (a *admin) edit(p *plan, t *confTarget, have *api.Target, was targetSetting
 			p.account(*u, "--lld", "iscsi")
 			p.bind(n, "bind", u[0], "--outgoing")
 		}
+	}
+}
+
+// editRules plans one change with the access rules that were added to the file and removed from it.
+func (p *plan) editRules(n string, was, now, there []string) {
+	planned := len(p.steps)
+	for _, r := range now {
+		if !hasRule(was, r) && !hasRule(there, r) {
+			p.rule(n, "bind", strings.Fields(r)...)
+		}
+	}
+	for _, r := range was {
+		if !hasRule(now, r) && hasRule(there, r) {
+			p.rule(n, "unbind", strings.Fields(r)...)
+		}
+	}
+	if len(p.steps) > planned {
+		p.last().endsRules = true
 	}
 }
 

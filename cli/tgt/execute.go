@@ -21,7 +21,11 @@ func (a *admin) execute(p *plan, c *conf) error {
 	if err := a.setSecrets(p, c); err != nil {
 		return err
 	}
+	if !a.pretend && c != nil {
+		defer a.warnAboutAccess(p, c) // a failed run may have changed other targets
+	}
 	made := map[string]bool{}
+	var rules []step
 	for _, s := range p.steps {
 		switch {
 		case a.pretend || a.verbose:
@@ -29,25 +33,51 @@ func (a *admin) execute(p *plan, c *conf) error {
 		case s.warn:
 			fmt.Fprintln(a.Err, printable.Text(s.show))
 		}
-		if s.args == nil || a.pretend {
-			continue
+		if s.rule {
+			rules = append(rules, s)
+		} else if err := a.runStep(&s, made); err != nil {
+			return err
 		}
-		code := Tgtadm(a.ctx, s.args, IO{Out: io.Discard, Err: a.Err, Socket: a.Socket, zero: a.zero, share: s.share,
-			keep: s.keep, reset: s.reset, alias: s.alias, creating: s.made != ""})
-		if code != 0 && !a.ignore {
-			a.printf("Command:\n\t%s\nexited with code: %d.\n", s.show, code)
-			if made[s.made] {
-				a.rollBack(s.made)
+		if s.endsRules && len(rules) > 0 {
+			if err := a.runStep(combine(rules), made); err != nil {
+				return err
 			}
-			return exit(code)
+			rules = nil
 		}
-		made[s.made] = s.made != "" && (made[s.made] || code == 0)
 	}
 	if a.pretend || c == nil {
 		return nil
 	}
 	a.recordApplied(p, c)
 	return a.deleteUnusedVolumes(p.kept)
+}
+
+// runStep runs the command of a step, if it has one. made records the targets that this run has created.
+func (a *admin) runStep(s *step, made map[string]bool) error {
+	if s.args == nil || a.pretend {
+		return nil
+	}
+	code := Tgtadm(a.ctx, s.args, IO{Out: io.Discard, Err: a.Err, Socket: a.Socket, zero: a.zero, share: s.share,
+		keep: s.keep, reset: s.reset, alias: s.alias, creating: s.made != "", rules: s.rules})
+	if code != 0 && !a.ignore {
+		a.printf("Command:\n\t%s\nexited with code: %d.\n", s.show, code)
+		if made[s.made] {
+			a.rollBack(s.made)
+		}
+		return exit(code)
+	}
+	made[s.made] = s.made != "" && (made[s.made] || code == 0)
+	return nil
+}
+
+// combine returns one step that applies the access rules of several steps.
+func combine(rules []step) *step {
+	all := rules[0]
+	for _, s := range rules[1:] {
+		all.show += "; " + s.show
+		all.rules = append(all.rules, s.args)
+	}
+	return &all
 }
 
 // setSecrets sets the secrets of existing accounts from the file. It runs before all other steps

@@ -120,6 +120,29 @@ func (s *session) targetBind(r *request) error {
 	if r.has('B') || r.has('H') {
 		return invalid("--bus and --host are for SAS and FC targets; only iSCSI is supported")
 	}
+	q := api.ACLChange{Target: t.IQN}
+	if err := s.addRule(&q, t, r); err != nil {
+		return err
+	}
+	for _, args := range s.rules {
+		if r, err = parse(args); err != nil {
+			return err
+		}
+		if err := s.addRule(&q, t, r); err != nil {
+			return err
+		}
+	}
+	plain := q
+	plain.Force, plain.Widen = false, false
+	changed, err := postOverriding[api.Target](s, api.PathACLs, q, plain)
+	if !s.creating {
+		s.warnAbout(changed.Warning)
+	}
+	return refusal(err, texts{api.CodeNotFound: "this access control rule does not exist"})
+}
+
+// addRule adds the bind or the unbind of r to a change of the ACL of t.
+func (s *session) addRule(q *api.ACLChange, t *api.Target, r *request) error {
 	var l api.ACL
 	if n := r.s('Q'); n != "" {
 		if err := iscsi.CheckInitiator(n); err != nil {
@@ -145,25 +168,23 @@ func (s *session) targetBind(r *request) error {
 		return !slices.ContainsFunc(want, func(w string) bool { return !slices.Contains(have, w) })
 	}
 	there := contains(t.ACL.Initiators, l.Initiators) && contains(t.ACL.Addresses, l.Addresses) || open
-	q := api.ACLChange{Target: t.IQN, Add: l, Force: true}
 	switch {
 	case r.op == "bind" && there:
+		s.warnIfClosed(t)
 		return fail("this access control rule already exists")
-	case r.op == "unbind" && !there:
+	case r.op == "bind":
+		q.Add.Initiators, q.Add.Addresses = append(q.Add.Initiators, l.Initiators...), append(q.Add.Addresses, l.Addresses...)
+		q.Force = true
+	case !there:
 		return fail("this access control rule does not exist")
-	case r.op == "unbind" && open:
-		no := false
-		q = api.ACLChange{Target: t.IQN, Open: &no}
-	case r.op == "unbind":
-		q = api.ACLChange{Target: t.IQN, Remove: l, Widen: true}
+	case open:
+		q.Open = new(false)
+	default:
+		q.Remove.Initiators = append(q.Remove.Initiators, l.Initiators...)
+		q.Remove.Addresses = append(q.Remove.Addresses, l.Addresses...)
+		q.Widen = true
 	}
-	plain := q
-	plain.Force, plain.Widen = false, false
-	changed, err := postOverriding[api.Target](s, api.PathACLs, q, plain)
-	if !s.creating {
-		s.warnAbout(changed.Warning)
-	}
-	return refusal(err, texts{api.CodeNotFound: "this access control rule does not exist"})
+	return nil
 }
 
 // postOverriding sends a request that overrides the checks of who may log in, because tgtd has none of

@@ -20,6 +20,10 @@ type step struct {
 	alias string
 	// made is the name of the target whose creation this step is part of.
 	made string
+	// rule marks a bind or an unbind of an access rule. Such steps run as one request after the next step
+	// that has endsRules, because a part of the rules would admit or lock out other hosts than all of them.
+	rule, endsRules bool
+	rules           [][]string // the arguments of the further steps that this step includes
 }
 
 // plan is the list of steps that tgt-admin will run.
@@ -111,6 +115,13 @@ func (p *plan) target(n, op string, args ...string) {
 	p.run(append([]string{"--lld", "iscsi", "--op", op, "--mode", "target", "--tid", n}, args...)...)
 }
 
+// rule plans to bind an access rule to target n or to unbind it. The caller must set endsRules on this step
+// or a later one.
+func (p *plan) rule(n, op string, args ...string) {
+	p.target(n, op, args...)
+	p.last().rule = true
+}
+
 func (p *plan) param(n, name, value string) {
 	p.run("--lld", "iscsi", "--mode", "target", "--op", "update", "--tid", n, "--name", name, "--value", value)
 }
@@ -128,7 +139,7 @@ func (p *plan) lunParam(n string, lun int, show, kv string) {
 }
 
 // add plans the creation of a target. Like the original tool, it orders the steps by directive
-// name, so that accounts are bound before any initiator is allowed to log in.
+// name. The access rules take effect last, so no initiator can log in to an incomplete target.
 func (p *plan) add(t *confTarget, tid int) {
 	n := fmt.Sprint(tid)
 	p.made = t.iqn
@@ -151,10 +162,10 @@ func (p *plan) add(t *confTarget, tid int) {
 		p.bind(n, "bind", u[0])
 	}
 	for _, a := range t.addresses {
-		p.target(n, "bind", "-I", a)
+		p.rule(n, "bind", "-I", a)
 	}
 	for _, a := range t.names {
-		p.target(n, "bind", "-Q", a)
+		p.rule(n, "bind", "-Q", a)
 	}
 	if t.outgoing != nil {
 		p.account(*t.outgoing, "--lld", "iscsi")
@@ -168,8 +179,9 @@ func (p *plan) add(t *confTarget, tid int) {
 	// The original tool also adds ALL when there are only name rules, which makes those rules
 	// ineffective.
 	if len(t.addresses)+len(t.names) == 0 && !t.closed {
-		p.target(n, "bind", "-I", "ALL")
+		p.rule(n, "bind", "-I", "ALL")
 	}
+	p.last().endsRules = true
 }
 
 // lun plans the creation of a LUN of target n. If the backing store does not exist, the LUN is

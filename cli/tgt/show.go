@@ -145,6 +145,7 @@ func (s *session) showTarget(t *api.Target, sess []api.Session) {
 	for _, a := range rules(&t.ACL) {
 		s.printf("        %s\n", a)
 	}
+	s.warnIfClosed(t)
 }
 
 // rules returns the entries of an ACL in tgtadm's format, addresses first and then names.

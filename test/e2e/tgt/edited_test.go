@@ -89,7 +89,7 @@ func TestEditedFile(t *testing.T) {
 	shown("not sda6", "readonly 1", "write-cache off")
 
 	// A recreated LUN is the same disk to hosts.
-	write("backing-store $DEV/sda5", "incominguser joe third-secret-3")
+	write("backing-store $DEV/sda5", "incominguser joe third-secret-3", "initiator-address 127.0.0.0/8")
 	s.expect(t, "tgt-admin --update ALL -c "+file, "")
 	if !s.logsIn(t, iqn, "joe", "third-secret-3") || wwid(t, c.Nodes[0]) != id {
 		t.Errorf("another disk, or no login: was %s, is %s", id, wwid(t, c.Nodes[0]))
@@ -99,7 +99,7 @@ func TestEditedFile(t *testing.T) {
 	if err := os.Remove(filepath.Join(c.Nodes[0].Run, "imported-targets.json")); err != nil {
 		t.Fatal(err)
 	}
-	write("backing-store $DEV/sda5", "incominguser joe fourth-secret", "MaxBurstLength 8192")
+	write("backing-store $DEV/sda5", "incominguser joe fourth-secret", "initiator-address 127.0.0.0/8", "MaxBurstLength 8192")
 	s.expect(t, again, "# Target "+iqn+" differs from "+file+
 		" in: MaxBurstLength, the secret of joe. To apply the file, run tgt-admin --update "+iqn+" -c "+file)
 	if !s.logsIn(t, iqn, "joe", "third-secret-3") {
@@ -133,9 +133,9 @@ func TestEditedFile(t *testing.T) {
 	}
 
 	// The rules of a new target cause no warning, but an edit that removes its last name does.
-	write("initiator-address 127.0.0.0/8", "initiator-name iqn.2026-01.org.x:me")
+	write("incominguser joe third-secret-3", "initiator-address 127.0.0.0/8", "initiator-name iqn.2026-01.org.x:me")
 	s.expect(t, "tgt-admin --update "+iqn+" -c "+file, "")
-	write("initiator-address 127.0.0.0/8")
+	write("incominguser joe third-secret-3", "initiator-address 127.0.0.0/8")
 	if got := strings.Join(s.run(t, again), "\n"); !strings.Contains(got, "admits more initiators than before") {
 		t.Errorf("%s", got)
 	}
