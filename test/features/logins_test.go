@@ -224,7 +224,7 @@ func TestTheFirstAndTheLastEntry(t *testing.T) {
 		{"acl add T 127.1.0.0/16", false, "any initiator may log in from 127.1.0.0/16", 9},
 		{"acl add T " + a, true, "iqn.2026-11.test:unlisted at 127.1.", 9},
 		{"acl add T " + a + " --force", false, "warning:", 3},
-		{"acl remove T " + a, false, "--widen", 0},
+		{"acl remove T " + a, false, "closed the sessions of " + a, 0},
 		{"acl add T 127.2.0.0/16", false, "warning:", 0},
 		{"acl add T " + a, false, "only " + a, 6},
 		{tgtadm + "unbind -Q " + a, false, "warning:", 18},

@@ -1,6 +1,7 @@
 package targets
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"strings"
@@ -17,6 +18,9 @@ import (
 
 // parseACLChange returns the target and the edit of a request.
 func (ex *exports) parseACLChange(q *api.ACLChange) (iqn string, e admission.Edit, err error) {
+	if q.Add.Closed {
+		return "", e, api.Errorf(api.CodeUsage, "", "change an ACL: a request cannot set the field closed")
+	}
 	if iqn, err = ex.admin.TargetIQN(q.Target); err != nil {
 		return "", e, err
 	}
@@ -50,6 +54,43 @@ func (ex *exports) placeACLChange(_ context.Context, _ api.Principal, q api.ACLC
 	return httpapi.AsChange, nil
 }
 
+// checkClosing calls refuseClosing with the current reports of all nodes. It waits for them, because a new
+// leader knows no workers at first.
+func (l *Logins) checkClosing(ctx context.Context, iqn string) error {
+	p, err := l.ViewWithSessions(ctx, "close the ACL of target "+iqn)
+	if err != nil {
+		return err
+	}
+	return refuseClosing(&p, l.Format(), iqn)
+}
+
+// ReplaceACL replaces the whole ACL of a target, unless that would close a session. next is the advice of
+// that refusal. It works only on the leader.
+func (l *Logins) ReplaceACL(ctx context.Context, iqn string, acl storage.ACL, next string) error {
+	res, _, err := l.commit(ctx, func(s *storage.State) (fsm.Command, []loginChange, error) {
+		command, t := storage.ACLSet{Target: iqn, ACL: acl}, s.Targets[iqn]
+		if t == nil { // the state machine refuses that
+			return command, nil, nil
+		}
+		if acl.Closed && !t.ACL.Closed {
+			if err := l.checkClosing(ctx, iqn); err != nil {
+				return nil, nil, err
+			}
+		}
+		c := loginChange{iqn: iqn, reduced: admission.Of(t), after: admission.Rule{ACL: acl, Accounts: t.Auth.Incoming}}
+		if c.after.Covers(c.reduced) {
+			return command, nil, nil
+		}
+		hosts, err := l.lockedOut(ctx, &c)
+		if len(hosts) > 0 {
+			err = api.Errorf(api.CodeRefused, next, "replace the ACL of target %s: the sessions of %s would be closed, because afterward %v",
+				iqn, strings.Join(hosts, ", "), c.after)
+		}
+		return command, nil, err
+	})
+	return cmp.Or(err, res.Err)
+}
+
 // refuseClosing returns an error if a node or a worker would ignore that the ACL of a target is closed.
 func refuseClosing(p *status.View, format uint32, iqn string) error {
 	if format < clusterformat.ClosedACLs {
@@ -72,6 +113,7 @@ func (ex *exports) aclChange(ctx context.Context, _ api.Principal, q api.ACLChan
 		return api.Target{}, err
 	}
 	var after admission.Rule
+	var cutOff []string
 	_, warning, err := ex.logins.commit(ctx, func(s *storage.State) (fsm.Command, []loginChange, error) {
 		t := s.Targets[iqn]
 		if t == nil {
@@ -88,9 +130,11 @@ func (ex *exports) aclChange(ctx context.Context, _ api.Principal, q api.ACLChan
 			return command, nil, nil
 		}
 		if after.ACL.Closed && !before.ACL.Closed {
-			if err := refuseClosing(new(ex.View(ctx)), ex.Format(), iqn); err != nil {
+			if err := ex.logins.checkClosing(ctx, iqn); err != nil {
 				return nil, nil, err
 			}
+			// The hosts are needed only for the warning, so an error must not prevent the removal.
+			cutOff, _ = ex.logins.lockedOut(ctx, &loginChange{iqn: iqn, reduced: before, after: after})
 		}
 		instead := "add the names and addresses of those hosts in the same command"
 		if len(edit.Add.Accounts) > 0 {
@@ -103,6 +147,9 @@ func (ex *exports) aclChange(ctx context.Context, _ api.Principal, q api.ACLChan
 		return api.Target{}, err
 	}
 	t, err := status.Target(ex.View(ctx), iqn)
+	if len(cutOff) > 0 {
+		warning = joinWarnings(warning, "target "+iqn+" has closed the sessions of "+strings.Join(cutOff, ", "))
+	}
 	t.Warning = joinWarnings(warning, closedWarning(iqn, after))
 	return t, err
 }

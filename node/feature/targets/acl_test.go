@@ -9,6 +9,13 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/core/status"
 )
 
+func TestARequestCannotCloseAnACL(t *testing.T) {
+	t.Parallel()
+	if _, _, err := new(exports).parseACLChange(&api.ACLChange{Add: api.ACL{Closed: true}}); api.AsError(err).Code != api.CodeUsage {
+		t.Errorf("got %v", err)
+	}
+}
+
 func TestAClosedACLNeedsItsFormatAndNewWorkers(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {

@@ -117,13 +117,16 @@ func (l *Logins) checkAdditions(ctx context.Context, c *loginChange) (warning st
 func (l *Logins) lockedOut(ctx context.Context, c *loginChange) (hosts []string, err error) {
 	// Only the nodes themselves know the accounts of their sessions, and the most recent logins.
 	asked, p := l.Sessions.all(ctx, ""), l.View(ctx)
+	// A node that has just failed is evicted during the wait below, but its hosts will log in elsewhere.
+	reported := p.LiveSessions()
 	if slices.ContainsFunc(asked, func(n api.NodeStats) bool { return n.Error != "" }) {
 		if p, err = l.ViewWithSessions(ctx, "change who may log in to target "+c.iqn); err != nil {
 			return nil, err
 		}
+		reported = append(reported, p.LiveSessions()...)
 	}
 	nodes := p.Members.List()
-	for _, s := range status.Sessions(p.LiveSessions(), asked) {
+	for _, s := range status.Sessions(reported, asked) {
 		if s.Target != c.iqn {
 			continue
 		}
