@@ -176,7 +176,7 @@ func (m *member) makeFeatures() {
 		haServices,
 		shares.New(deps, m.admin, definer),
 		isns.New(deps),
-		site.New(deps, m.volumeBackups, m.recovery, definer),
+		site.New(deps, m.volumeBackups, m.recovery, definer, logins),
 	})
 
 	m.workerHandlers = map[string]feature.WorkerHandler{}

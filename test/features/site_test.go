@@ -215,6 +215,41 @@ func TestALostSiteComesBackAfterAHarmlessDrill(t *testing.T) {
 	refusal(t, m, "site show")
 }
 
+func TestConfirmingASiteClosesNoSession(t *testing.T) {
+	t.Parallel()
+	n, c := inprocess.New(t, 1).Up().Leader(), newSite(t, 1)
+	m, location, entry := c.Leader(), t.TempDir()+" --passphrase-file "+siteFile(t, siteSecret), siteIQN+" "+siteInitiator
+	for _, command := range []string{
+		"target create " + siteIQN,
+		"lun create db --size 1M --lun 1 --target " + siteIQN,
+		"acl add " + entry + " 127.0.0.0/8",
+		"acl remove " + entry,
+		"backup repository add offsite " + location,
+		"schedule add backup nightly --when monthly --repository offsite --volume db",
+		"schedule run nightly --wait",
+	} {
+		runOnce(t, n, command)
+	}
+	if out := runOnce(t, m, "site recover "+location+" --yes"); !strings.Contains(out, "the saved list is closed") {
+		t.Errorf("the plan does not mention the closed list: %s", out)
+	}
+	runOnce(t, m, "acl add "+entry)
+	session, err := initiator.Login(t.Context(), m.IP+":3260", siteIQN, initiator.Config{InitiatorName: siteInitiator})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = session.Close() })
+	if out := refusal(t, m, "site confirm --yes"); !strings.Contains(out, siteInitiator) {
+		t.Errorf("the refusal does not name the host: %s", out)
+	}
+	if err := session.Ping(t.Context(), nil); err != nil {
+		t.Errorf("the session was closed: %v", err)
+	}
+	runOnce(t, m, "acl remove "+entry)
+	runOnce(t, m, "site confirm --yes")
+	awaitSite(t, c, map[string]api.SiteItemState{"access-list " + siteIQN: api.SiteDone})
+}
+
 func TestADrillDoesNotGoIntoServiceUnnoticed(t *testing.T) {
 	testproc.Tier(t, testproc.Soak) // the lower tiers have TestALostSiteComesBackAfterAHarmlessDrill
 	t.Parallel()

@@ -29,6 +29,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/core/status"
 	"github.com/blockhouse-san/blockhouse/node/feature"
 	"github.com/blockhouse-san/blockhouse/node/feature/services"
+	"github.com/blockhouse-san/blockhouse/node/feature/targets"
 	"github.com/blockhouse-san/blockhouse/node/feature/volumebackup"
 	"github.com/blockhouse-san/blockhouse/node/feature/volumerecovery"
 )
@@ -47,6 +48,7 @@ type recoverer struct {
 	backups  *volumebackup.Backups
 	volumes  *volumerecovery.Recovery
 	services services.Definer
+	logins   *targets.Logins
 	jobs     *corejob.Runner
 	router   atomic.Pointer[httpapi.Router]
 	// changing keeps the record and the stored actions in step.
@@ -55,8 +57,8 @@ type recoverer struct {
 
 // New returns the feature of the control process that recovers a site.
 func New(deps feature.Deps, backups *volumebackup.Backups, volumes *volumerecovery.Recovery,
-	definer services.Definer) feature.Feature {
-	r := &recoverer{Deps: deps, backups: backups, volumes: volumes, services: definer,
+	definer services.Definer, logins *targets.Logins) feature.Feature {
+	r := &recoverer{Deps: deps, backups: backups, volumes: volumes, services: definer, logins: logins,
 		jobs: corejob.NewRunner("site recovery", deps.Host, deps.Clock, deps.Log)}
 	return feature.Feature{
 		Routes: r.routes,

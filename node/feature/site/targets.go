@@ -106,6 +106,9 @@ func (p *planner) addTargets() {
 				access.Needs = append(access.Needs, lun.key())
 			}
 		}
+		if t.ACL.Closed && !t.ACL.Open {
+			access.note("the saved list is closed, so no initiator may log in")
+		}
 		if hasEntries(t.ACL) {
 			p.add(access, action{Access: &accessAction{ACL: t.ACL, CHAP: len(t.Auth.Incoming) > 0}})
 		}
@@ -156,15 +159,20 @@ type accessAction struct {
 }
 
 func (a *accessAction) perform(ctx context.Context, r *run, x *item) error {
+	replaces := false
 	switch t := r.Storage().Targets[x.Name]; {
 	case t == nil: // the command reports that
 	case a.CHAP && len(t.Auth.Incoming) == 0: // SAFETY §13.4
 		return api.Errorf(api.CodeRefused, advice.Run("account bind NAME %s", x.Name)+", and "+repeatCommand,
 			"target %s has lost its accounts since its recovery, and would accept logins without CHAP", x.Name)
-	case hasEntries(t.ACL) && digestOf(t.ACL) != digestOf(a.ACL):
+	default:
+		replaces = hasEntries(t.ACL) && digestOf(t.ACL) != digestOf(a.ACL)
+	}
+	err := r.logins.ReplaceACL(ctx, x.Name, a.ACL, confirmCommand+", after you have logged those hosts out or removed them from the ACL")
+	if err == nil && replaces {
 		x.note("it replaces the entries that were added since the recovery")
 	}
-	return r.apply(ctx, storage.ACLSet{Target: x.Name, ACL: a.ACL})
+	return err
 }
 
 // lunAction creates a LUN.
