@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"net/url"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -62,6 +63,9 @@ func (a *app) tokenCmd() *cobra.Command {
 		t, err := post[api.Token](ctx, a, api.PathTokens, api.TokenCreate{TTL: ttl, Uses: uses, Roles: api.WordsOf(roles...)})
 		if err != nil {
 			return err
+		}
+		if slices.Equal(slices.Compact(slices.Sorted(slices.Values(roles))), []string{"voter", "witness"}) {
+			a.warn("this token admits only witnesses, which also vote; for any other voter, create a token with --roles voter")
 		}
 		if quiet {
 			fmt.Fprintln(a.Out, t.Secret)

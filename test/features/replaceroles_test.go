@@ -38,4 +38,7 @@ func TestAReplacementGetsOnlyTheRolesOfItsPredecessor(t *testing.T) {
 	if out := refusal(t, voter, "join "+witness.Secret+"@"+n1.IP); !strings.Contains(out, "only the witness role") {
 		t.Errorf("a voter with the token of a witness: %s", out)
 	}
+	if out := runOnce(t, n1, "token create --roles voter,witness"); !strings.Contains(out, "admits only witnesses") {
+		t.Errorf("a token that names both roles: %s", out)
+	}
 }
