@@ -56,14 +56,14 @@ func capableStore(t testing.TB, size int64) block.Device {
 //	6 RESERVE (6), from another nexus
 var fenceTable = map[string]string{
 	// SPC-4
-	"EXTENDED COPY (LID1)":                       "CCACCC",
-	"INQUIRY":                                    "AAAAAA",
-	"LOG SENSE":                                  "AAAAAC",
-	"MODE SELECT (6)":                            "CCACCC",
-	"MODE SELECT (10)":                           "CCACCC",
-	"MODE SENSE (6)":                             "ACAACC",
-	"MODE SENSE (10)":                            "ACAACC",
-	"PERSISTENT RESERVE IN, READ KEYS":           "AAAAAC",
+	"EXTENDED COPY (LID1)":             "CCACCC",
+	"INQUIRY":                          "AAAAAA",
+	"LOG SENSE":                        "AAAAAC",
+	"MODE SELECT (6)":                  "CCACCC",
+	"MODE SELECT (10)":                 "CCACCC",
+	"MODE SENSE (6)":                   "ACAACC",
+	"MODE SENSE (10)":                  "ACAACC",
+	"PERSISTENT RESERVE IN, READ KEYS": "AAAAAC",
 	"PERSISTENT RESERVE IN, READ RESERVATION":    "AAAAAC",
 	"PERSISTENT RESERVE IN, REPORT CAPABILITIES": "AAAAAC",
 	"PERSISTENT RESERVE IN, READ FULL STATUS":    "AAAAAC",

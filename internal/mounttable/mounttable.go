@@ -9,8 +9,7 @@ import (
 
 // Parse returns the mounts in the contents of a mountinfo file that pass filter, which may be nil.
 // It skips a line that it cannot parse. Package mountinfo instead rejects the whole file for one
-// line of more than 64 KiB, such as that of a deeply nested mount point, and a mounted disk would
-// then look unmounted.
+// such line, and a mounted disk would then look unmounted.
 func Parse(text string, filter mountinfo.FilterFunc) (all []*mountinfo.Info) {
 	for line := range strings.Lines(text) {
 		if mounts, err := mountinfo.GetMountsFromReader(strings.NewReader(line), filter); err == nil {
