@@ -267,12 +267,12 @@ func better(c *core.Config, a, b string, seen map[string]Metadata) int {
 }
 
 // Returned returns the verdict for a volume whose in-sync replicas are all on dead nodes, and reports whether
-// other nodes have returned with the data disks of those replicas (SAFETY §1.28). A disk that is older than a
-// recorded data generation does not count.
+// other nodes have returned with the data disks of those replicas (SAFETY §1.28). A disk that is older than the
+// recorded epoch or a recorded data generation does not count.
 func Returned(record *storage.Volume, seen map[string]Metadata) (Verdict, bool) {
 	c := &record.Config
 	v := Choose(c.Members(), seen)
-	if slices.ContainsFunc(c.ISR, func(n string) bool { return record.Ages[n] > seen[v.Node].Age }) {
+	if v.Epoch < c.Epoch || slices.ContainsFunc(c.ISR, func(n string) bool { return record.Ages[n] > seen[v.Node].Age }) {
 		return v, false
 	}
 	return v, v.Node != "" && !slices.Contains(c.Members(), v.Node) && seen[v.Node].Config.Lineage == c.Lineage &&

@@ -31,6 +31,9 @@ func TestAnOldCopyOfADataDiskDoesNotReturn(t *testing.T) {
 			t.Errorf("data generation %d is recorded, and the disk with %d returns: %t", recorded, disk.Age, got)
 		}
 	}
+	if _, got := Returned(&storage.Volume{Config: replicaOf(6, "n3", "n3").Config}, map[string]Metadata{"n9": disk}); got {
+		t.Error("a disk returns that has missed an epoch")
+	}
 }
 
 func TestChoose(t *testing.T) {

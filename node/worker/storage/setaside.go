@@ -51,7 +51,7 @@ func (w *worker) setAside(rec *fsmstorage.Volume, node, reason string) error {
 	}
 	s.Size, s.Used = st.Size-st.Size%int64(s.BlockSize), st.Blocks*512 // the volume may have another size by now
 	if known, err := meta.Peek(files.replicaPath(id), id); err == nil && known.UUID != "" {
-		s.Size, s.Partial = known.Size, !known.InSync(node)
+		s.Size, s.Partial = known.Size, known.Other(node) != nil
 	}
 	if _, err := files.readLabel(id); err != nil {
 		w.writeLabel(node, rec)
