@@ -22,7 +22,7 @@ var (
 	// placeholder matches the words that advice uses for a value that the user must choose. It does not
 	// match a part of a name, such as prod-NODE-1.
 	placeholder = regexp.MustCompile(`(^|[^\w.-])(ADDRESS|AGENT|DIR|DIRECTORY|FILE|HOST|INITIATOR|IQN|KEY|LOCATION|LUN|NAME|NEW|` +
-		`NODE|OTHER|PORT|PREFIX|SERIAL|SERIES|SERVER|SIZE|SNAPSHOT|SOCKET|TARGET|TENANT|USER|VALUE|VOLUME|WWID)($|[^\w.-])`)
+		`NODE|OTHER|PORT|PREFIX|ROLES|SERIAL|SERIES|SERVER|SIZE|SNAPSHOT|SOCKET|SOURCE|TARGET|TENANT|USER|VALUE|VOLUME|WWID)($|[^\w.-])`)
 
 	// prose has the words with which a sentence continues directly after a command.
 	prose = strings.Fields("after again and as at before first for from here if in instead on once or shows then there to " +

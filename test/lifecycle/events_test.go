@@ -251,7 +251,7 @@ func replaced(w *world, n *cluster.Node) *hand {
 }
 
 // neverReturns destroys a machine that has the only replica of a LUN and of a plain volume. The
-// operator gives up both by following the suggested commands, and a new machine joins under the
+// operator gives up both, because the data disk will not return, and a new machine joins under the
 // same name.
 func neverReturns(w *world, n *cluster.Node) *hand {
 	for _, command := range []string{"lun create lost --target " + w.iqn, "volume create unused"} {
@@ -259,7 +259,15 @@ func neverReturns(w *world, n *cluster.Node) *hand {
 			w.t.Fatal(out)
 		}
 	}
-	return replaced(w, n)
+	h := replaced(w, n)
+	join := h.do
+	h.do = func() {
+		if out, err := w.desk(n).Type(w.t.Context(), "clusteradm node replace "+n.Name+" --give-up lost,unused"); err != nil {
+			w.t.Fatal(out)
+		}
+		join()
+	}
+	return h
 }
 
 // joins returns the operator action that starts a stopped machine and joins it to the cluster when

@@ -29,10 +29,11 @@ var exemptions = map[string][]string{
 	"it changes only settings of later operations; test/features covers it": {
 		"POST /v1/defaults", "POST /v1/schedules/{name}", "POST /v1/backup-repositories/{name}",
 	},
-	"it needs the repository of another cluster; test/features covers it": {"/v1/site-recovery"},
-	"it needs a cluster in an old format; test/e2e covers it":             {"POST /v1/upgrade/migration"},
-	"the routes for single settings call the same code":                   {"POST /v1/volumes/{name}/settings"},
-	"it needs a cluster without volumes":                                  {"POST /v1/init", "POST /v1/volume-keys"},
+	"it ends in the Raft command of a restore in place; test/features covers it": {"POST /v1/recovery/{name}"},
+	"it needs the repository of another cluster; test/features covers it":        {"/v1/site-recovery"},
+	"it needs a cluster in an old format; test/e2e covers it":                    {"POST /v1/upgrade/migration"},
+	"the routes for single settings call the same code":                          {"POST /v1/volumes/{name}/settings"},
+	"it needs a cluster without volumes":                                         {"POST /v1/init", "POST /v1/volume-keys"},
 	"the operator types the command during an upgrade or maintenance, after which the model is checked": {
 		"POST /v1/upgrade", "POST /v1/upgrade/workers/{name}",
 	},

@@ -141,5 +141,5 @@ func TestSurvivingReplicaComesBeforeABackup(t *testing.T) {
 	w.expectSector("v", "after the backup")
 	w.powerOn(n3)
 	w.awaitInSync("n3")
-	w.awaitSetAside("n3")
+	w.awaitSetAside() // n1 had every flushed write, so n3 had only fallen behind
 }

@@ -350,7 +350,8 @@ func downAdvice(p View, v *api.Volume) (code api.ProblemCode, action, command st
 	}
 	switch r := p.Members.Members[v.Primary]; {
 	case r != nil && r.Active() && p.reportOf(v.Primary, v.UUID).Shut():
-		action = "check the clusterd log on " + v.Primary + "; if its replica is lost, list the other sources with " + recovery.ListCommand(v.Name)
+		action = "check the clusterd log on " + v.Primary + "; if its replica is lost, list the other sources with " +
+			recovery.ListCommand(v.Name) + ", and delete the volume only if there is none"
 	case r != nil && r.Active():
 		action = "check the clusterd log on " + v.Primary
 	case r == nil:
