@@ -27,8 +27,8 @@ csi-sanity -csi.endpoint unix:///pod/csi/csi.sock -csi.controllerendpoint unix:/
 	-csi.testnodevolumeattachlimit -ginkgo.no-color -ginkgo.fail-fast -ginkgo.json-report /lab/%[1]s.json`
 
 // notAdvertised matches the only reasons for which csi-sanity may skip a test.
-var notAdvertised = regexp.MustCompile(`^((\w+Health|GetSnapshot|GroupControllerService|SNAPSHOT_ACCESSIBILITY_CONSTRAINTS) ` +
-	`not supported|No MaxVolumesPerNode)$`)
+var notAdvertised = regexp.MustCompile(`^((\w+Health|GetSnapshot|GroupControllerService|SNAPSHOT_ACCESSIBILITY_CONSTRAINTS|` +
+	`ControllerGetNodeInfo|NodeGetInfo\.controller_get_node_info field) not supported|No MaxVolumesPerNode)$`)
 
 // TestSanity runs the conformance suite of the Kubernetes project against the real node plugin, for
 // filesystems in one guest and for block volumes in another.
