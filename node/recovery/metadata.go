@@ -272,7 +272,16 @@ func better(c *core.Config, a, b string, seen map[string]Metadata) int {
 func Returned(record *storage.Volume, seen map[string]Metadata) (Verdict, bool) {
 	c := &record.Config
 	v := Choose(c.Members(), seen)
-	if v.Epoch < c.Epoch || slices.ContainsFunc(c.ISR, func(n string) bool { return record.Ages[n] > seen[v.Node].Age }) {
+	var recorded, found []uint64 // the nodes have other names, so the generations are compared in their order
+	for _, n := range c.ISR {
+		recorded = append(recorded, record.Ages[n])
+	}
+	for _, n := range v.Members {
+		found = append(found, seen[n].Age)
+	}
+	slices.Sort(recorded)
+	slices.Sort(found)
+	if v.Epoch < c.Epoch || !slices.EqualFunc(recorded, found, func(want, age uint64) bool { return age >= want }) {
 		return v, false
 	}
 	return v, v.Node != "" && !slices.Contains(c.Members(), v.Node) && seen[v.Node].Config.Lineage == c.Lineage &&
