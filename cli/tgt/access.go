@@ -31,12 +31,14 @@ func tieCommand(iqn, name, account string) string {
 }
 
 // warnAboutAccess warns about the targets of the file that are closed after a run, and about the checks that
-// a recreated target has lost. The daemon cannot report the latter, because it only sees a new target.
+// a target has lost. The daemon cannot report the latter, because it sees a new target, or one change that
+// also adds entries.
 func (a *admin) warnAboutAccess(p *plan, c *conf) {
 	var before []*api.Target
+	editsRules := slices.ContainsFunc(p.steps, func(s step) bool { return s.rule && s.made == "" })
 	for _, t := range c.targets {
 		old := a.byName(t.iqn)
-		if old != nil && (isClosed(&old.ACL) || slices.ContainsFunc(p.steps, func(s step) bool { return s.made == t.iqn })) {
+		if old != nil && (editsRules || isClosed(&old.ACL) || slices.ContainsFunc(p.steps, func(s step) bool { return s.made == t.iqn })) {
 			before = append(before, old)
 		}
 	}
@@ -57,6 +59,10 @@ func (a *admin) warnAboutAccess(p *plan, c *conf) {
 		a.warnIfClosed(t)
 		if slices.ContainsFunc(p.steps, func(s step) bool { return strings.EqualFold(s.made, t.IQN) }) {
 			a.warnAboutLostChecks(old, t)
+		} else if slices.ContainsFunc(rules(&t.ACL), func(r string) bool { return !slices.Contains(rules(&old.ACL), r) }) {
+			edited := api.Target{ACL: old.ACL} // an edit keeps the ties, and the daemon warns about the accounts
+			edited.ACL.Accounts = nil
+			a.warnAboutLostChecks(&edited, t)
 		}
 	}
 }
@@ -68,7 +74,7 @@ func checksOf(l *api.ACL) (names, addresses bool) {
 		!l.Open && !slices.Contains(addrs, "ALL") && (l.Closed || len(addrs) > 0)
 }
 
-// warnAboutLostChecks warns if the recreated target t omits a check of its predecessor old.
+// warnAboutLostChecks warns if the target t omits a check of its earlier form old.
 func (s *session) warnAboutLostChecks(old, t *api.Target) {
 	if len(rules(&t.ACL)) == 0 {
 		return // no initiator may log in

@@ -39,8 +39,13 @@ func (a *admin) execute(p *plan, c *conf) error {
 			return err
 		}
 		if s.endsRules && len(rules) > 0 {
-			if err := a.runStep(combine(rules), made); err != nil {
-				return err
+			if !a.ignore { // otherwise one invalid rule would discard the others
+				rules = []step{*combine(rules)}
+			}
+			for i := range rules {
+				if err := a.runStep(&rules[i], made); err != nil {
+					return err
+				}
 			}
 			rules = nil
 		}

@@ -58,8 +58,10 @@ func (ex *exports) placeACLChange(_ context.Context, _ api.Principal, q api.ACLC
 // leader knows no workers at first.
 func (l *Logins) checkClosing(ctx context.Context, iqn string) error {
 	p, err := l.ViewWithSessions(ctx, "close the ACL of target "+iqn)
-	if err != nil {
-		return err
+	if err != nil { // every node has had time to report, and a worker that is down admits no host
+		if p = l.View(ctx); p.Stale || ctx.Err() != nil {
+			return err
+		}
 	}
 	return refuseClosing(&p, l.Format(), iqn)
 }

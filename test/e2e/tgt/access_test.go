@@ -96,4 +96,10 @@ func TestFileChangesAccess(t *testing.T) {
 	says(update, "no longer checks CHAP accounts")
 	write("MaxBurstLength 4096")
 	says(update, "no longer checks initiator addresses")
+
+	// An edit replaces the last name with the default rule, which admits everybody.
+	write("initiator-name " + one)
+	says(edit, "exit 0")
+	write("MaxBurstLength 4096")
+	says(edit, "no longer checks initiator names")
 }
