@@ -36,7 +36,7 @@ var elsewhere = map[string]string{
 	// Only a real kernel queues stale writes.
 	"CSIChecksGrant": "../../csi/test/move_test.go",
 	// This is a pure function of the replicas' metadata.
-	"RestoredHearsCopies": "../../node/core/backup/replicas_test.go",
+	"RestoredHearsCopies": "../../node/recovery/metadata_test.go",
 	// The simulated targets have no reservations. These tests use a real worker.
 	"ReserveAppliedFirst": "../../node/worker/storage/reservations_test.go",
 	"ResetReachesPrimary": "../../node/worker/storage/reservations_test.go",

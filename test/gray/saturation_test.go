@@ -29,10 +29,7 @@ func TestSaturatedNetwork(t *testing.T) {
 	r.awaitOK()
 	for _, n := range r.Nodes {
 		for i, rate := range []string{"80mbit", "8mbit"} {
-			if out, err := r.net.Hub().Run("tc", "qdisc", "add", "dev", r.links[n.Name][i].Dev, "root", "tbf",
-				"rate", rate, "burst", "64k", "latency", "15ms"); err != nil {
-				t.Fatal(err, out)
-			}
+			r.links[n.Name][i].Shape(rate)
 		}
 	}
 
@@ -50,11 +47,9 @@ func TestSaturatedNetwork(t *testing.T) {
 	if after := r.disturbances(); after != before {
 		t.Errorf("the nodes have logged %+v after the copy, and %+v before it", after, before)
 	}
-	queue, err := r.net.Hub().Run("tc", "-s", "qdisc", "show", "dev", r.links[r.others(primary)[0].Name][0].Dev)
-	var sent, packets, dropped int64
-	_, stats, _ := strings.Cut(queue, "Sent")
-	if _, scanErr := fmt.Sscanf(stats, "%d bytes %d pkt (dropped %d", &sent, &packets, &dropped); err != nil || scanErr != nil || dropped == 0 {
-		t.Fatalf("the copy has not saturated the first network: %s: %v, %v", queue, err, scanErr)
+	sent, dropped := r.links[r.others(primary)[0].Name][0].Shaped()
+	if dropped == 0 {
+		t.Fatalf("the copy has not saturated the first network, which has carried %d bytes", sent)
 	}
 	t.Logf("PROOF %v at %.0f of 80 Mbit/s with %d dropped packets: no change of link, no dropped replica and no problem",
 		length, float64(sent)*8/1e6/length.Seconds(), dropped)
