@@ -302,7 +302,9 @@ func (l *lab) change(f func(*Config)) {
 	l.publish()
 }
 
-func (n *labNode) stop() {
+func (n *labNode) stop() { n.stopWith((*Volume).Close) }
+
+func (n *labNode) stopWith(closeVolume func(*Volume) error) {
 	l := n.l
 	l.mu.Lock()
 	if l.nodes[n.name] != n {
@@ -312,7 +314,7 @@ func (n *labNode) stop() {
 	delete(l.nodes, n.name)
 	delete(l.addrs, n.name)
 	l.mu.Unlock()
-	if err := errors.Join(n.v.Close(), n.mesh.Close()); err != nil {
+	if err := errors.Join(closeVolume(n.v), n.mesh.Close()); err != nil {
 		l.t.Error(err)
 	}
 }

@@ -55,3 +55,30 @@ func TestShutdownDuringAnUpdateEmptiesTheLog(t *testing.T) {
 		}
 	}
 }
+
+// The replicas stop right after a write, before the next beacon would announce its commit.
+func TestSettledReplicasHaveNothingToCompare(t *testing.T) {
+	for _, first := range []string{"primary", "secondary"} {
+		t.Run(first+" first", func(t *testing.T) {
+			l := newLab(t, 4*core.ExtentSize, "a", "b")
+			a, b := l.start("a", true), l.start("b", true)
+			primary := l.serving()
+			l.inSync(2)
+			if err := primary.v.Device().WriteAt(t.Context(), fill(7, 4096), 0, 0); err != nil {
+				t.Fatal(err)
+			}
+			if (a == primary) != (first == "primary") {
+				a, b = b, a
+			}
+			for _, n := range []*labNode{a, b} {
+				n.stopWith((*Volume).CloseSettled)
+			}
+			for _, node := range []string{"a", "b"} {
+				known, err := meta.Look(filepath.Join(l.dir, node+".rep"), l.record().UUID)
+				if err != nil || !known.Clean || len(known.Active) > 0 {
+					t.Errorf("the replica on %s is clean: %v, and has the extents %v to compare (%v)", node, known.Clean, known.Active, err)
+				}
+			}
+		})
+	}
+}

@@ -743,8 +743,13 @@ func (v *Volume) Close() error {
 		return fmt.Errorf("close volume %s: %w", v.o.Config.UUID, block.ErrClosed)
 	}
 	v.mu.closing = true
-	v.mu.timer.Stop()
 	v.mu.Unlock()
+	return v.finishClose()
+}
+
+// finishClose does the work of Close. The caller has set v.mu.closing, so nothing sets the timer again.
+func (v *Volume) finishClose() error {
+	v.mu.timer.Stop()
 	v.lease.Store(0)
 	v.dev.close()
 	if v.o.Mesh != nil {

@@ -1,7 +1,6 @@
 package e2e
 
 import (
-	"errors"
 	"os"
 	"path/filepath"
 	"strings"
@@ -71,8 +70,7 @@ func TestClusterShutsDownAsAWhole(t *testing.T) {
 	client.Load(1, 0, time.Millisecond)
 	c.WaitForIO(client, 20)
 	client.Halt()
-	// A write counts as in progress on a secondary until the primary's next message tells it of the commit.
-	if err := errors.Join(dev.Flush(t.Context()), dev.Close()); err != nil {
+	if err := dev.Close(); err != nil {
 		t.Fatal(err)
 	}
 

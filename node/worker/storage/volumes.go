@@ -14,13 +14,14 @@ import (
 	"github.com/blockhouse-san/blockhouse/target"
 )
 
+// close closes a replica when the worker stops.
 func (w *worker) close(v *volume) {
 	if v.member == nil {
 		return
 	}
 	rep := v.member.rep
 	w.install(v, nil)
-	if err := rep.Close(); err != nil {
+	if err := rep.CloseSettled(); err != nil {
 		w.log.Error("cannot close a backing store", zap.String("volume", v.uuid), zap.Error(err))
 	}
 }

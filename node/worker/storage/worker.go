@@ -415,11 +415,8 @@ func (w *worker) work(ctx context.Context, l *ipc.Server) error {
 			if v.opening != nil { // finished, because the deferred Wait ran first
 				w.install(v, (<-v.opening).rep)
 			}
-			if v.shared != nil { // releasing a lock is slow without quorum
-				ends.Go(func() { w.close(v) })
-				continue
-			}
-			w.close(v)
+			// A replica may wait for its peers, and releasing a lock is slow without quorum.
+			ends.Go(func() { w.close(v) })
 		}
 		ends.Wait()
 		w.closeMesh()
