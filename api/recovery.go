@@ -30,7 +30,7 @@ type RecoveryQuery struct {
 
 // RecoverySources lists the sources from which one volume can continue.
 type RecoverySources struct {
-	APIVersion string `json:"api_version" yaml:"api_version"`
+	APIVersion string `json:"apiVersion" yaml:"apiVersion"`
 	Volume     string `json:"volume" yaml:"volume"`
 	// Items has the replicas first, and then the other sources, beginning with the newest.
 	Items []RecoverySource `json:"items" yaml:"items"`

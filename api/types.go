@@ -294,6 +294,9 @@ type VolumeScrub struct {
 	// From applies to a replica comparison. It names the in-sync node whose data wins wherever the
 	// replicas differ.
 	From string `json:"from,omitempty" audit:"show"`
+	// Force applies to From. It chooses that node even if the hosts behind a floating address cannot reach the
+	// volume there. Those hosts then wait until the other replicas have been rebuilt.
+	Force bool `json:"force,omitempty"`
 	// Accept starts no pass, but resolves the blocks that could not be verified after a crash. With
 	// "current", they stay as they are. With "kept", the versions kept from another replica replace them.
 	Accept string `json:"accept,omitempty" audit:"show"`

@@ -30,7 +30,7 @@ type recoverArgs struct {
 var stepFlags = map[string][]api.RecoveryStep{
 	"give-up": {api.StepPromote}, "reason": {api.StepPromote}, "together": {api.StepRollBack},
 	"replicas": {api.StepRestore}, "node": {api.StepRestore}, "skip-damaged": {api.StepRestore},
-	"force": {api.StepPromote, api.StepExchange, api.StepRollBack, api.StepRestore},
+	"force": {api.StepPromote, api.StepChoose, api.StepExchange, api.StepRollBack, api.StepRestore},
 }
 
 func (a *app) volumeRecoverCmd() *cobra.Command {
@@ -183,7 +183,7 @@ func (a *app) recoverVolume(c *cobra.Command, r recoverArgs) error {
 		}
 		return a.promote(ctx, advice.Run("volume recover %s --from %s", x.Volume, r.from), x.Volume, q)
 	case api.StepChoose:
-		return a.chooseReplica(c, x)
+		return a.chooseReplica(c, x, r.force)
 	case api.StepUndelete:
 		return a.undelete(ctx, r.from, r.as)
 	case api.StepAdopt:
@@ -202,11 +202,11 @@ func (a *app) recoverVolume(c *cobra.Command, r recoverArgs) error {
 	return api.Errorf(api.CodeRefused, "upgrade clusteradm", "this version does not know the step %q of source %s", step, r.from)
 }
 
-func (a *app) chooseReplica(c *cobra.Command, x api.RecoverySource) error {
+func (a *app) chooseReplica(c *cobra.Command, x api.RecoverySource, force bool) error {
 	if err := a.confirm(c.Context(), "set aside the replicas of volume "+clean(x.Volume)+" that differ from the one on "+clean(x.From)); err != nil {
 		return err
 	}
-	d, err := postInTime[api.Done](c.Context(), a, volumePath(x.Volume, "verify"), api.VolumeScrub{From: x.From})
+	d, err := postInTime[api.Done](c.Context(), a, volumePath(x.Volume, "verify"), api.VolumeScrub{From: x.From, Force: force})
 	if err != nil {
 		return err
 	}

@@ -123,7 +123,7 @@ func compared(v api.Volume) string {
 		out += ", in-sync replicas identical"
 	}
 	if s.Differ > 0 {
-		out += ", " + size.Format(int64(s.Differ)) + " still differ (volume verify " + v.Name + " --from NODE)"
+		out += ", " + size.Format(int64(s.Differ)) + " still differ (volume recover " + v.Name + " --from NODE)"
 	}
 	if s.Error != "" {
 		out += ": " + s.Error
@@ -233,6 +233,7 @@ Specify a size as ` + size.Help + "."
 		rate         sizeFlag
 		stop         bool
 		from, accept string
+		forceChoice  bool
 		verify       *cobra.Command
 	)
 	verify = a.verb("verify NAME", "Compare the replicas of a volume in the background",
@@ -247,7 +248,7 @@ Specify a size as ` + size.Help + "."
 				return usagef("", "volume verify: --accept and --wait cannot be used together")
 			}
 			d, err := post[api.Done](ctx, a, volumePath(args[0], "verify"),
-				api.VolumeScrub{Rate: int64(rate), Stop: stop, From: from, Accept: accept})
+				api.VolumeScrub{Rate: int64(rate), Stop: stop, From: from, Force: forceChoice, Accept: accept})
 			if err != nil {
 				return err
 			}
@@ -260,10 +261,10 @@ data.
 
 Without a majority, nothing is changed, and "volume status" shows how much data
 differs. Use --from NODE to choose the correct replica. If a verification has
-reported a difference, the other replicas are set aside (see "volume adopt") and
-rebuilt from it. Otherwise the command looks for differences, and you repeat it
-if it finds one. The snapshots are compared too, but --wait waits for them only
-with --from.
+reported a difference, the other replicas are set aside (see "volume recover")
+and rebuilt from it. Otherwise the command looks for differences, and you repeat
+it if it finds one. The snapshots are compared too, but --wait waits for them
+only with --from.
 
 With --accept, nothing is compared. It resolves the blocks that "status" reports
 as unverified after a crash. "current" leaves them as hosts read them now.
@@ -272,6 +273,7 @@ that no host is logged in.`
 	verify.Flags().Var(&rate, "rate", "maximum bytes per second (default: no limit): "+size.Help)
 	verify.Flags().BoolVar(&stop, "stop", false, "stop a running verification")
 	verify.Flags().StringVar(&from, "from", "", "where replicas differ, use the data of the replica on this node")
+	verify.Flags().BoolVar(&forceChoice, "force", false, "with --from: choose the node even if hosts cannot reach the volume there")
 	verify.Flags().StringVar(&accept, "accept", "", "resolve unverified blocks with this version: current or kept")
 	a.completeNodes(verify, "from")
 	a.addWaitFlag(verify, "the comparison is complete", func(a *app, ctx context.Context, name string) (string, error) {

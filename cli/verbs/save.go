@@ -29,7 +29,7 @@ func (a *app) saveCmd() *cobra.Command {
 	c.Long = `Back up the cluster configuration to FILE. The backup contains the nodes, the
 volumes with their WWIDs, and the targets, LUNs, ACLs, accounts, portals and
 fence devices. It does not contain the data of volumes. If every node loses the
-cluster state, restore it with "clusteradm init --restore FILE".
+cluster state, restore it with "clusteradm cluster recover FILE".
 
 The file is encrypted with a passphrase of at least 8 bytes, which is read from
 --passphrase-file or from standard input. On a terminal, the command prompts for

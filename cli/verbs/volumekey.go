@@ -15,9 +15,9 @@ func (a *app) volumeKeyCmd() *cobra.Command {
 	var passphraseFile string
 	c := a.verb("import FILE", "Import the master keys of encrypted volumes from a saved cluster", nil)
 	c.Long = `Import the master keys of encrypted volumes from FILE, which "clusteradm cluster
-save" wrote. This cluster can then open the encrypted volumes that it adopts from
-the saved cluster with "clusteradm volume adopt". The command takes nothing else
-from the file, and removes no key. Run it as root on a node.
+save" wrote. This cluster can then open the encrypted volumes that it takes from
+the saved cluster with "clusteradm volume recover". The command takes nothing
+else from the file, and removes no key. Run it as root on a node.
 
 FILE may also be the node.json from the data_dir of a former cluster that never
 ran "cluster rotate-keys". That file needs no passphrase.`

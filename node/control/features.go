@@ -50,6 +50,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/feature/targets"
 	"github.com/blockhouse-san/blockhouse/node/feature/upgrade"
 	"github.com/blockhouse-san/blockhouse/node/feature/users"
+	"github.com/blockhouse-san/blockhouse/node/feature/verification"
 	"github.com/blockhouse-san/blockhouse/node/feature/volumebackup"
 	"github.com/blockhouse-san/blockhouse/node/feature/volumegroups"
 	"github.com/blockhouse-san/blockhouse/node/feature/volumerecovery"
@@ -119,6 +120,7 @@ func (m *member) makeFeatures() {
 	m.backups = backup.New(deps, m.d.restorer())
 	m.volumeBackups = volumebackup.New(deps, m.admin)
 	m.recovery = volumerecovery.New(m.admin, m.volumeBackups)
+	verifier := verification.New(m.admin)
 	m.admin.Backups = m.volumeBackups.OfVolume
 	m.joins.RefuseLeave = m.volumeBackups.RefuseLeave
 	haServices, definer := services.New(deps)
@@ -151,10 +153,11 @@ func (m *member) makeFeatures() {
 		erasures.New(deps, func() []feature.Feature { return m.features.all }),
 		watch.New(deps, m.mayCall),
 	}, m.admin.Features(), []feature.Feature{
+		verifier.Feature(),
 		m.recovery.Feature(),
 		targets.New(deps, m.admin, logins),
 		upgrade.New(deps),
-		migration.New(deps, m.d.start, m.admin.VerifyAll),
+		migration.New(deps, m.d.start, verifier.VerifyAll),
 		{Problems: m.oldPeers.Problems},
 		maintenance.New(deps, m.admin),
 		relocation.New(deps),
@@ -172,7 +175,7 @@ func (m *member) makeFeatures() {
 		lockspaces.Stalls(deps),
 		diskClaims.Feature(),
 		m.volumeBackups.Feature(),
-		schedules.New(deps, m.admin, m.backups, m.volumeBackups, definer),
+		schedules.New(deps, verifier, m.backups, m.volumeBackups, definer),
 		haServices,
 		shares.New(deps, m.admin, definer),
 		isns.New(deps),

@@ -57,7 +57,7 @@ func (g Gate) Dispute(v *storage.Volume) *Withheld {
 		return &Withheld{cause + "; bring " + node + " back to compare them, or give up its replica",
 			advice.Run("volume replica remove %s %s", v.Name, node)}
 	}
-	return &Withheld{cause, advice.Run("volume verify %s --from NODE", v.Name)}
+	return &Withheld{cause, advice.Run("volume recover %s --from NODE", v.Name)}
 }
 
 // Check returns why an order must wait, or nil if it may proceed.

@@ -142,7 +142,7 @@ func TestADisputedVolumeDoesNotMove(t *testing.T) {
 		return cluster.Problem(s, api.ProblemVolumeReplicasDiffer, "v") != nil
 	})
 	for _, command := range []string{"node evacuate n2 --yes", "volume replica replace v n2 --yes", "volume replica add v n3"} {
-		if out, err := n1.Command(t.Context(), "clusteradm "+command); err == nil || !strings.Contains(out, "volume verify v --from") {
+		if out, err := n1.Command(t.Context(), "clusteradm "+command); err == nil || !strings.Contains(out, "volume recover v --from") {
 			t.Errorf("%s: %v\n%s", command, err, out)
 		}
 	}
@@ -153,7 +153,7 @@ func TestADisputedVolumeDoesNotMove(t *testing.T) {
 		out, _ := n1.Command(t.Context(), remove)
 		return strings.Contains(out, "while it is unknown which replica is correct"), out
 	})
-	typeCommand(t, c, n1, "volume verify v --from n2 --yes")
+	typeCommand(t, c, n1, "volume recover v --from n2 --yes")
 	typeCommand(t, c, n1, "node evacuate n2 --yes")
 }
 

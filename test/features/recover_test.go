@@ -106,9 +106,13 @@ func TestAVolumeReturnsWithTheDataDiskOfAReplacedNode(t *testing.T) {
 	n1, n3 := c.Nodes[0], c.Nodes[2]
 	d := newMarkedDisk(t, c, "n3")
 	d.write(7)
+	typeCommand(t, c, n1, "snapshot create db seven")
 	n3.PowerCut()
 	typeCommand(t, c, n1, "fence_manual n3 --yes-i-reset-it n3")
 	awaitFenced(t, c, n3)
+	await(t, c, api.PathRecovery+"/db", "the snapshot of the missing replica is listed as unusable", func(s api.RecoverySources) bool {
+		return slices.ContainsFunc(s.Items, func(x api.RecoverySource) bool { return x.From == "@seven" && x.Step == "" && x.Obstacle != "" })
+	})
 	out := typeCommand(t, c, n1, "node replace n3 --yes")
 	if !strings.Contains(out, "stay down until a machine joins with the node's data disk: db") {
 		t.Fatalf("the output does not say that db waits:\n%s", out)

@@ -26,7 +26,7 @@ func TestDisputeRespectsMinInSync(t *testing.T) {
 		t.Fatal(err)
 	}
 	w.must(n1, "volume verify v")
-	w.awaitSuggestion(n1, "volume verify v --from")
+	w.awaitSuggestion(n1, "volume recover v --from")
 
 	const lower = "volume min-in-sync v --replicas 1"
 	if out, err := w.run(n1, "volume verify v --from n1"); err == nil || !strings.Contains(out, lower) {

@@ -247,7 +247,7 @@ func TestDisputeSetsLoserAside(t *testing.T) {
 		t.Fatal(err)
 	}
 	w.must(n1, "volume verify v --from n2") // the first run only finds the difference
-	w.awaitSuggestion(n1, "volume verify v --from")
+	w.awaitSuggestion(n1, "volume recover v --from")
 	w.must(n1, "volume verify v --from n2")
 
 	w.adoptAsKept(w.awaitSetAside("n1")[0])

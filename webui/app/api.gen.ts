@@ -2858,7 +2858,7 @@ export interface RecoverySource {
 
 /** RecoverySources lists the sources from which one volume can continue. */
 export interface RecoverySources {
-  api_version: string;
+  apiVersion: string;
   volume: string;
   /** Items has the replicas first, and then the other sources, beginning with the newest. */
   items: RecoverySource[] | null;
@@ -5038,6 +5038,11 @@ export interface VolumeScrub {
    * replicas differ.
    */
   from?: string;
+  /**
+   * Force applies to From. It chooses that node even if the hosts behind a floating address cannot reach the
+   * volume there. Those hosts then wait until the other replicas have been rebuilt.
+   */
+  force?: boolean;
   /**
    * Accept starts no pass, but resolves the blocks that could not be verified after a crash. With
    * "current", they stay as they are. With "kept", the versions kept from another replica replace them.

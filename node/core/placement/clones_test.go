@@ -1,6 +1,7 @@
 package placement
 
 import (
+	"errors"
 	"strings"
 	"testing"
 	"time"
@@ -141,7 +142,7 @@ func TestWinnerOfADisputeMustServeItsGroup(t *testing.T) {
 		w, other, clone := cloneGroup()
 		c.change(other, clone)
 		for v, want := range map[*storage.Volume]string{clone: c.ofClone, other: c.ofOther} {
-			if err := w.paths().RefuseWinner(v, "n2"); (err == nil) != (want == "") || err != nil && !strings.Contains(err.Error(), want) {
+			if err := w.paths().RefuseWinner(v, "n2", false); (err == nil) != (want == "") || err != nil && !strings.Contains(err.Error(), want) {
 				t.Errorf("with %s, the choice for %s returned %v; want %q", name, v.Name, err, want)
 			}
 		}
@@ -150,12 +151,22 @@ func TestWinnerOfADisputeMustServeItsGroup(t *testing.T) {
 
 func TestWinnerOfADisputeNeedsALink(t *testing.T) {
 	t.Parallel()
-	w, other, _ := cloneGroup()
-	w.fault = func(l map[string]lease.Seen) { unplug(l, "n2") }
-	if err := w.paths().RefuseWinner(other, "n2"); err == nil || !strings.Contains(err.Error(), "no working link") {
-		t.Errorf("the choice of a node without a link returned %v", err)
-	}
-	if err := w.paths().RefuseWinner(other, "n3"); err != nil {
-		t.Error(err)
+	for name, c := range map[string]struct {
+		winner string
+		fault  func(map[string]lease.Seen)
+	}{
+		"no carrier":                    {"n2", func(l map[string]lease.Seen) { unplug(l, "n2") }},
+		"no carrier on the primary too": {"n2", func(l map[string]lease.Seen) { unplug(l, "n1", "n2") }},
+		"no carrier on the primary":     {"n1", func(l map[string]lease.Seen) { unplug(l, "n1") }},
+		"a link that forwards nothing":  {"n2", func(l map[string]lease.Seen) { unreached(l, "n3", "n2") }},
+	} {
+		w, other, _ := cloneGroup()
+		w.fault = c.fault
+		if err := w.paths().RefuseWinner(other, c.winner, false); err == nil || !strings.Contains(err.Error(), "no working link") {
+			t.Errorf("with %s, the choice returned %v", name, err)
+		}
+		if err := errors.Join(w.paths().RefuseWinner(other, c.winner, true), w.paths().RefuseWinner(other, "n3", false)); err != nil {
+			t.Errorf("with %s, a forced choice or that of another node returned %v", name, err)
+		}
 	}
 }

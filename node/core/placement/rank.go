@@ -11,6 +11,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/mutation"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
+	"github.com/blockhouse-san/blockhouse/node/recovery"
 )
 
 // Candidate describes what it would mean to serve a volume, and the rest of its group, on one node.
@@ -263,22 +264,26 @@ func (p *Paths) RefuseSplit(v *storage.Volume, to string) error {
 }
 
 // RefuseWinner returns an error if v or its group could not be served with only the replica of v on a node.
-// The winner of a dispute is that only replica until the others have been rebuilt.
-func (p *Paths) RefuseWinner(v *storage.Volume, node string) error {
-	var why string
+// The winner of a dispute is that only replica until the others have been rebuilt. With force, the hosts behind a
+// floating address may have to wait for that.
+func (p *Paths) RefuseWinner(v *storage.Volume, node string, force bool) error {
+	next, why := "clusteradm status", ""
+	linked := func(n string) bool { return !p.Consider(v, n).unlinked }
 	switch c := p.Consider(v, node); {
 	case v.IsFilling(node) && v.HasFilledReplica() && status.IsSourceOffline(p.view, v):
 		why = "it has not finished copying its source, which is not available; bring the source back, or choose a filled replica"
-	case node == v.Config.Primary:
-		return nil
 	case len(c.Unreadable) > 0:
 		why = c.WhyUnreadable() + "; bring the source back, or remove that replica and add it again"
-	case c.NoLink:
-		why = "that node has no working link for the floating address; connect it to the network of the address first"
+	case force:
+		return nil
+	case c.NoLink || c.suspect || c.unlinked && slices.ContainsFunc(v.Config.ISR, linked):
+		next = recovery.Command(v.Name, node) + " --force"
+		why = "that node has no working link for the floating address; connect it to the network of the address first, " +
+			"or force the choice and let the hosts wait until the other replicas have been rebuilt"
 	default:
 		return p.RefuseSplit(v, node)
 	}
-	return api.Errorf(api.CodeRefused, "clusteradm status", "cannot choose the replica of volume %s on %s: %s", v.Name, node, why)
+	return api.Errorf(api.CodeRefused, next, "cannot choose the replica of volume %s on %s: %s", v.Name, node, why)
 }
 
 // ExpectsLogin reports whether every host that a handover of v to a node would cut off is likely to log in

@@ -224,7 +224,7 @@ func TestStatusOfDifferingReplicas(t *testing.T) {
 		ISR: []string{"n1", "n2"}}}
 	for open, want := range map[int64][]wantProblem{
 		0:     nil,
-		12288: {degraded(api.ProblemVolumeReplicasDiffer, "db", "clusteradm volume verify db --from NODE")},
+		12288: {degraded(api.ProblemVolumeReplicasDiffer, "db", "clusteradm volume recover db --from NODE")},
 	} {
 		r := ipc.VolumeReport{UUID: "u", State: "serving",
 			Replica: &replica.State{Verify: replica.Verify{State: "done", Open: open}}}

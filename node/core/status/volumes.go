@@ -257,8 +257,8 @@ func volumeProblems(p View, s *api.Status) (out problems) {
 				What: is + "inconsistent across replicas",
 				Cause: "the replicas differ in " + Bytes(d.Bytes) + ", and it is not known which one is correct; " +
 					"hosts currently read the replica on " + v.Primary,
-				Action:  "determine which replica is correct, and overwrite the others from it",
-				Command: advice.Run("volume verify %s --from NODE", v.Name)})
+				Action:  "determine which replica is correct; the others are then set aside and rebuilt",
+				Command: advice.Run("volume recover %s --from NODE", v.Name)})
 		}
 		if waits, ok := p.Restored[v.UUID]; ok {
 			action, command := restoredAdvice(&v, waits)

@@ -16,6 +16,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/dlm"
 	"github.com/blockhouse-san/blockhouse/internal/advice"
+	"github.com/blockhouse-san/blockhouse/internal/clusterformat"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
@@ -79,7 +80,9 @@ func (jo *Joins) leave(ctx context.Context, _ api.Principal, q api.Leave) (api.D
 		return api.Done{APIVersion: api.Version,
 			Message: "the cluster is dissolved; its state was moved to a subdirectory of data_dir"}, nil
 	}
-	jo.volumes.Drain(ctx)
+	if jo.Format() < clusterformat.LeaderDrainsLeaver { // otherwise a refused leave moves no volume
+		jo.volumes.Drain(ctx)
+	}
 	jo.tidyLocks(ctx)
 	// Another node must process the leave as leader, so transfer leadership first.
 	if _, us := jo.Leader(); us {

@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/internal/clusterformat"
 	corejob "github.com/blockhouse-san/blockhouse/node/core/job"
 	"github.com/blockhouse-san/blockhouse/node/feature/backup"
@@ -29,7 +30,7 @@ func (j savingBackupJob) prepare(ctx context.Context, q api.ScheduleJob) (any, s
 	}
 	params, warning, err := j.backupJob.prepare(ctx, q)
 	if why := j.backups.WhyNoSaves(q.Backup.Repository); why != "" && !q.Backup.NoSave {
-		warning = joinWarnings(warning, "the runs do not store the cluster's configuration with the volumes, because "+why)
+		warning = advice.JoinWarnings(warning, "the runs do not store the cluster's configuration with the volumes, because "+why)
 	}
 	return params, warning, err
 }

@@ -61,13 +61,13 @@ func (s *scheduler) edit(ctx context.Context, who api.Principal, req api.Named[a
 			rec.Next, rec.Planned = next.Next, next.Planned
 		}
 		expiry, err = s.guardRetention(who, name, &before, rec)
-		expiry = joinWarnings(expiry, historyWarning(&before, rec, s.Clock.Wall()), destinationWarning(&before, rec))
+		expiry = advice.JoinWarnings(expiry, historyWarning(&before, rec, s.Clock.Wall()), destinationWarning(&before, rec))
 		return err
 	})
 	if err != nil {
 		return api.Schedule{}, err
 	}
-	doc, err := s.document(name, rec, joinWarnings(warning, expiry))
+	doc, err := s.document(name, rec, advice.JoinWarnings(warning, expiry))
 	doc.Changed = &changed
 	return doc, err
 }
@@ -94,14 +94,14 @@ func (s *scheduler) edited(ctx context.Context, old *record, q api.ScheduleEdit)
 	}
 	// A selector has implied this tenant, so the user may not know about it.
 	if p := job.Snapshot; p != nil && q.Selector != nil && q.Tenant == nil && p.Selector == "" && p.Tenant == api.NoTenant {
-		warning = joinWarnings(warning, "the schedule still covers only the volumes without a tenant; "+
+		warning = advice.JoinWarnings(warning, "the schedule still covers only the volumes without a tenant; "+
 			"to cover all volumes, also pass --unset tenant")
 	}
 	params, jobWarning, err := j.prepare(ctx, job)
 	if err == nil {
 		next.Params, err = json.Marshal(params)
 	}
-	return next, joinWarnings(warning, jobWarning), err
+	return next, advice.JoinWarnings(warning, jobWarning), err
 }
 
 // editedJob returns the request that would create the job of a schedule with the changes of an edit.

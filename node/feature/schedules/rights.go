@@ -195,8 +195,3 @@ func byOwner(s *storage.State, ids []string) (groups [][]string) {
 	}
 	return groups
 }
-
-// joinWarnings joins the warnings that are not empty.
-func joinWarnings(warnings ...string) string {
-	return strings.Join(slices.DeleteFunc(warnings, func(w string) bool { return w == "" }), "; ")
-}

@@ -150,7 +150,7 @@ func (s *scheduler) add(ctx context.Context, who api.Principal, q api.ScheduleCr
 	if err != nil {
 		return api.Schedule{}, err
 	}
-	doc, err := s.document(q.Name, all[q.Name], joinWarnings(meaning, warning, earlier))
+	doc, err := s.document(q.Name, all[q.Name], advice.JoinWarnings(meaning, warning, earlier))
 	doc.Changed = new(all[q.Name] == rec)
 	return doc, err
 }

@@ -22,8 +22,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/feature"
 	"github.com/blockhouse-san/blockhouse/node/feature/backup"
 	"github.com/blockhouse-san/blockhouse/node/feature/services"
+	"github.com/blockhouse-san/blockhouse/node/feature/verification"
 	"github.com/blockhouse-san/blockhouse/node/feature/volumebackup"
-	"github.com/blockhouse-san/blockhouse/node/feature/volumes"
 )
 
 // job is a kind of work that can be scheduled.
@@ -59,13 +59,13 @@ func newScheduler(base localnode.Base, jobs map[string]job) *scheduler {
 }
 
 // New returns the feature of the control process that manages and runs schedules.
-func New(deps feature.Deps, admin *volumes.Admin, backups *backup.Backups, volumeBackups *volumebackup.Backups,
+func New(deps feature.Deps, verifier *verification.Verifier, backups *backup.Backups, volumeBackups *volumebackup.Backups,
 	haServices services.Definer) feature.Feature {
 	ofServices := serviceSnapshots{&deps, haServices.Snapshot, haServices.Volumes}
 	saves := &saveJob{Base: deps.Base, encode: backups.Encode, saving: backups.Saving}
 	s := newScheduler(deps.Base, map[string]job{
 		api.JobSnapshot: snapshotJob{&deps, ofServices},
-		api.JobScrub:    &scrubJob{Base: deps.Base, scrubber: admin},
+		api.JobScrub:    &scrubJob{Base: deps.Base, scrubber: verifier},
 		api.JobSave:     saves,
 		api.JobBackup:   savingBackupJob{newBackupJob(deps.Base, volumeBackups, ofServices), backups},
 	})

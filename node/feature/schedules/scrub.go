@@ -33,7 +33,7 @@ const (
 	scrubPoll   = 250 * time.Millisecond
 )
 
-// scrubber starts, stops and observes scrubs. volumes.Admin implements it.
+// scrubber starts, stops and observes scrubs. verification.Verifier implements it.
 type scrubber interface {
 	LastScrub(v *storage.Volume, compare bool) (last api.Scrub, served bool)
 	RequestScrub(ctx context.Context, v *storage.Volume, compare bool, q api.VolumeScrub) error

@@ -90,7 +90,7 @@ func (j snapshotJob) prepare(_ context.Context, q api.ScheduleJob) (any, string,
 	if len(ids) == 0 {
 		warning = "the schedule covers no volume yet"
 	}
-	return p, joinWarnings(warning, leftOutWarning(s, p)), err
+	return p, advice.JoinWarnings(warning, leftOutWarning(s, p)), err
 }
 
 // checkGroups returns an error if one snapshot of a run would cover too many volumes. A tenant that the
@@ -109,7 +109,7 @@ func checkGroups(s *storage.State, p api.SnapshotJob, ids []string) (warning str
 		if len(p.Volumes) > 0 || owner == "" || owner == p.Tenant {
 			return "", usage("%s", text)
 		}
-		warning = joinWarnings(warning, "each run fails for the volumes of tenant "+owner+", because "+text)
+		warning = advice.JoinWarnings(warning, "each run fails for the volumes of tenant "+owner+", because "+text)
 	}
 	return warning, nil
 }

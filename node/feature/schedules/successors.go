@@ -154,7 +154,7 @@ func (s *scheduler) gaps() (out []gap) {
 func (s *scheduler) gapWarning(id string) (warning string) {
 	for _, g := range s.gaps() {
 		if g.successor.Config.UUID == id {
-			warning = joinWarnings(warning, g.String())
+			warning = advice.JoinWarnings(warning, g.String())
 		}
 	}
 	return warning

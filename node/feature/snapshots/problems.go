@@ -87,7 +87,7 @@ func differenceProblem(p *status.View, v *storage.Volume) *api.Problem {
 		Cause: "snapshot " + list[0].Name + " differs between " + strings.Join(list[0].Nodes, ", ") +
 			", and it is not known which replica is correct; a rollback, clone or backup may read any of them",
 		Action:  "remove the snapshot, or determine which replica is correct; the others are then set aside and rebuilt",
-		Command: advice.Run("volume verify %s --from NODE", v.Name)}
+		Command: advice.Run("volume recover %s --from NODE", v.Name)}
 }
 
 // gap describes the snapshots that an in-sync replica does not have.

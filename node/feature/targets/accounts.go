@@ -12,6 +12,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
@@ -201,7 +202,7 @@ func (ac *Accounts) accountDelete(ctx context.Context, _ api.Principal, req api.
 		return storage.AccountDelete{Name: req.Name, Force: req.Force}, changes, nil
 	})
 	done, err := httpapi.Done(res, err, "account "+req.Name+" was deleted")
-	done.Warning = joinWarnings(warning, discovery)
+	done.Warning = advice.JoinWarnings(warning, discovery)
 	return done, err
 }
 
@@ -255,7 +256,7 @@ func (ac *Accounts) accountBind(ctx context.Context, _ api.Principal, q api.Acco
 	if err != nil {
 		return api.Account{}, err
 	}
-	return ac.findAccount(q.Account, joinWarnings(warning, discovery, ac.authWarning(iqn)))
+	return ac.findAccount(q.Account, advice.JoinWarnings(warning, discovery, ac.authWarning(iqn)))
 }
 
 // authWarning returns a warning about a problem with a target's accounts that no single command

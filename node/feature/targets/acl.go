@@ -150,9 +150,9 @@ func (ex *exports) aclChange(ctx context.Context, _ api.Principal, q api.ACLChan
 	}
 	t, err := status.Target(ex.View(ctx), iqn)
 	if len(cutOff) > 0 {
-		warning = joinWarnings(warning, "target "+iqn+" has closed the sessions of "+strings.Join(cutOff, ", "))
+		warning = advice.JoinWarnings(warning, "target "+iqn+" has closed the sessions of "+strings.Join(cutOff, ", "))
 	}
-	t.Warning = joinWarnings(warning, closedWarning(iqn, after))
+	t.Warning = advice.JoinWarnings(warning, closedWarning(iqn, after))
 	return t, err
 }
 

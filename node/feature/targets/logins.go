@@ -51,7 +51,7 @@ func (l *Logins) commit(ctx context.Context, plan loginPlan) (res fsm.Result, wa
 		return res, "", err
 	}
 	l.Settle(ctx, res.Index)
-	return res, joinWarnings(warnings...), nil
+	return res, advice.JoinWarnings(warnings...), nil
 }
 
 func (l *Logins) checkAndApply(ctx context.Context, plan loginPlan) (res fsm.Result, warnings []string, err error) {
@@ -142,11 +142,6 @@ func (l *Logins) lockedOut(ctx context.Context, c *loginChange) (hosts []string,
 	}
 	slices.Sort(hosts)
 	return slices.Compact(hosts), nil
-}
-
-// joinWarnings joins the warnings that are not empty.
-func joinWarnings(warnings ...string) string {
-	return strings.Join(slices.DeleteFunc(warnings, func(w string) bool { return w == "" }), "; ")
 }
 
 // isDisk reports whether a target belongs to a disk. The state machine refuses every change of such a

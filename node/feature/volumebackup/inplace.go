@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"slices"
 	"strconv"
-	"strings"
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/internal/advice"
@@ -24,9 +23,6 @@ import (
 
 // A restore in place fills a new volume under a temporary name. One Raft command then gives that volume the
 // identity of the original, which is kept (SAFETY §10.4).
-
-// maxKeptPrefix is how much of its name a replaced volume keeps, which leaves room for the suffix.
-const maxKeptPrefix = 100
 
 // Original describes the restore of a volume that the cluster does not have.
 type Original struct {
@@ -194,11 +190,9 @@ func (b *Backups) repeatedInPlace(j *job) (doc api.BackupJob, repeated bool) {
 // command returns the command that ends the restore. Kept.By is not known yet.
 func (p *inPlace) command() (*storage.VolumeReplace, error) {
 	j := p.job
-	// A name with a dot may be reserved for a tenant.
-	kept := fmt.Sprintf("%.*s-replaced-%.6s", maxKeptPrefix, strings.ReplaceAll(j.Volume, ".", "-"), j.ID)
-	spare, err := volumes.UnusedIdentity(kept)
+	kept, err := volumes.NewReplacement(j.Volume, j.ID)
 	return &storage.VolumeReplace{Request: j.targetRequest(), Old: p.old, Identity: p.identity, Name: j.Volume,
-		Owner: p.settings.Owner, Force: p.request.Force, Kept: storage.Replacement{Name: kept, Identity: spare}}, err
+		Owner: p.settings.Owner, Force: p.request.Force, Kept: kept}, err
 }
 
 func (b *Backups) startInPlace(ctx context.Context, who api.Principal, p *inPlace) (api.BackupJob, error) {
@@ -221,7 +215,7 @@ func (b *Backups) startInPlace(ctx context.Context, who api.Principal, p *inPlac
 			return api.BackupJob{}, err
 		}
 		doc, err := b.enqueue(ctx, j)
-		doc.Warning = joinWarnings("an earlier job has already filled volume "+v.Name+" from this backup, so that volume is used", warnings)
+		doc.Warning = advice.JoinWarnings("an earlier job has already filled volume "+v.Name+" from this backup, so that volume is used", warnings)
 		return doc, err
 	}
 	settings := p.settings
@@ -234,10 +228,10 @@ func (b *Backups) startInPlace(ctx context.Context, who api.Principal, p *inPlac
 	q.Volume, q.Tenant = j.targetRequest(), ""
 	doc, err := b.startRestore(ctx, who, j, q, original, b.leastSpace(ctx, j.Repository, p.entry, p.old != "" && !p.request.Force))
 	if err == nil && original.Size > p.entry.Volume.Size {
-		doc.Warning = joinWarnings(doc.Warning, "the volume has grown since the backup, and keeps its size of "+
+		doc.Warning = advice.JoinWarnings(doc.Warning, "the volume has grown since the backup, and keeps its size of "+
 			status.Bytes(original.Size)+"; the added part is zeroed")
 	}
-	doc.Warning = joinWarnings(doc.Warning, warnings)
+	doc.Warning = advice.JoinWarnings(doc.Warning, warnings)
 	return doc, err
 }
 
@@ -248,7 +242,7 @@ func (p *inPlace) warnings(s *storage.State) (text string) {
 		text = "the backup is of another volume that was named " + old.Name + ", in this or another cluster"
 	}
 	if old != nil && old.Stay && old.Config.Preferred != "" {
-		text = joinWarnings(text, "the restored volume is not pinned to a node; after the restore, run "+
+		text = advice.JoinWarnings(text, "the restored volume is not pinned to a node; after the restore, run "+
 			advice.Run("volume handover %s --to %s --stay", old.Name, old.Config.Preferred))
 	}
 	return text

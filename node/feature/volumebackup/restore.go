@@ -11,6 +11,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
@@ -93,13 +94,9 @@ func (b *Backups) startRestore(ctx context.Context, who api.Principal, j *job, q
 	}
 	doc.Warning = v.Warning
 	if b.ScheduleWarning != nil && j.Replace == nil {
-		doc.Warning = joinWarnings(doc.Warning, b.ScheduleWarning(v.UUID))
+		doc.Warning = advice.JoinWarnings(doc.Warning, b.ScheduleWarning(v.UUID))
 	}
 	return doc, nil
-}
-
-func joinWarnings(warnings ...string) string {
-	return strings.Join(slices.DeleteFunc(warnings, func(w string) bool { return w == "" }), "; ")
 }
 
 // loadSource returns storage.Loading.Source for the volume of a restore.
@@ -129,7 +126,7 @@ func (b *Backups) createTarget(ctx context.Context, who api.Principal, j *job, q
 		return v, err
 	}
 	// A setting that cannot be applied must not prevent the recovery of the data.
-	v.Warning = joinWarnings(v.Warning, b.admin.ApplySettings(ctx, v.UUID, settings))
+	v.Warning = advice.JoinWarnings(v.Warning, b.admin.ApplySettings(ctx, v.UUID, settings))
 	return v, nil
 }
 
@@ -151,7 +148,7 @@ func (b *Backups) beginLoad(ctx context.Context, who api.Principal, q api.Volume
 		note = "the volume has a new WWID and serial number: " + httpapi.Error(refusal).Message +
 			"; to keep the original ones, resolve that and restore the backup again"
 	}
-	v.Warning = joinWarnings(v.Warning, note)
+	v.Warning = advice.JoinWarnings(v.Warning, note)
 	return v, err
 }
 

@@ -15,6 +15,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/block/replica"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/internal/clusterformat"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/backup"
@@ -176,13 +177,13 @@ func (m *Recovery) volumeAdopt(ctx context.Context, who api.Principal, req api.N
 	}
 	a, err := m.RecoveredVolume(ctx, l.UUID)
 	if nv.Owner != label.Owner {
-		a.Warning = joinWarnings(a.Warning, "the volume now has no tenant, because its tenant "+label.Owner+" does not exist")
+		a.Warning = advice.JoinWarnings(a.Warning, "the volume now has no tenant, because its tenant "+label.Owner+" does not exist")
 	}
 	if l.rival != "" {
-		a.Warning = joinWarnings(a.Warning, "the volume has a new WWID, because volume "+l.rival+" has its previous one")
+		a.Warning = advice.JoinWarnings(a.Warning, "the volume has a new WWID, because volume "+l.rival+" has its previous one")
 	}
 	if label.State == nil {
-		a.Warning = joinWarnings(a.Warning, "the volume has lost its labels and limits, so schedules with a selector skip it; "+
+		a.Warning = advice.JoinWarnings(a.Warning, "the volume has lost its labels and limits, so schedules with a selector skip it; "+
 			"set them with clusteradm volume label and volume limit", "its replica files do not record its settings, "+
 			"so it also has no snapshot quota, and has a write cache until you run clusteradm volume cache")
 	}

@@ -5,7 +5,6 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"strings"
 
 	"github.com/google/uuid"
 
@@ -29,14 +28,13 @@ func (m *Recovery) exchange(ctx context.Context, who api.Principal, req api.Name
 	if old.Config.UUID == id {
 		return m.finishExchange(ctx, id)
 	}
-	// A name with a dot may be reserved for a tenant.
-	kept := fmt.Sprintf("%.100s-replaced-%.6s", strings.ReplaceAll(old.Name, ".", "-"), uuid.NewString())
-	identity, err := volumes.UnusedIdentity(kept)
+	kept, err := volumes.NewReplacement(old.Name, uuid.NewString())
 	if err != nil {
 		return api.Done{}, err
 	}
+	kept.By = id
 	c := storage.VolumeReplace{Request: uuid.NewString(), Old: old.Config.UUID, Identity: old.PortableIdentity(), Name: old.Name,
-		Owner: old.Owner, Force: req.Body.Force, Spare: true, Kept: storage.Replacement{By: id, Name: kept, Identity: identity}}
+		Owner: old.Owner, Force: req.Body.Force, Spare: true, Kept: kept}
 	if err := m.prepareSpare(ctx, who, old, &c); err != nil {
 		return api.Done{}, err
 	}
@@ -96,7 +94,7 @@ func (m *Recovery) findSpare(ctx context.Context, v *storage.Volume, id string) 
 	switch {
 	case i < 0:
 		return spare{}, api.Errorf(api.CodeNotFound, recovery.ListCommand(v.Name), "%s",
-			joinWarnings(fmt.Sprintf("spare copy %.80q of volume %s not found", id, v.Name), silentWarning(silent)))
+			advice.JoinWarnings(fmt.Sprintf("spare copy %.80q of volume %s not found", id, v.Name), silentWarning(silent)))
 	case all[i].Step != api.StepExchange:
 		return spare{}, api.Errorf(api.CodeRefused, recovery.ListCommand(v.Name), "volume %s cannot continue from spare copy %s: %s",
 			v.Name, id, cmp.Or(all[i].Obstacle, "it must be promoted"))

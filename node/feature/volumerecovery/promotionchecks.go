@@ -81,7 +81,8 @@ func (m *Recovery) rebuildForPromotion(ctx context.Context, c *storage.VolumeFor
 	if !possible || v.Reaches() {
 		return nil // Apply reports the obstacle
 	}
-	c.Lossless, c.Detach = m.Assess(&v).HasFlushedWrites(c.Node), m.Assess(&v).IsOutdated(c.Node)
+	a := m.Assess(&v)
+	c.Lossless, c.Detach = a.HasFlushedWrites(c.Node), a.IsOutdated(c.Node)
 	query, cancel := context.WithTimeout(ctx, volumes.ReportTimeout)
 	defer cancel()
 	seen, _ := m.ReplicasOn(query, c.Node, map[string]bool{c.UUID: v.Store == ""})

@@ -4,8 +4,6 @@
 package volumerecovery
 
 import (
-	"slices"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -66,7 +64,3 @@ func (m *Recovery) routes(mux *httpapi.Router) {
 
 // Verdicts returns the findings about the restored volumes that are not served yet, by UUID.
 func (m *Recovery) Verdicts() map[string]recovery.Verdict { return m.restored.get() }
-
-func joinWarnings(all ...string) string {
-	return strings.Join(slices.DeleteFunc(all, func(w string) bool { return w == "" }), "; ")
-}

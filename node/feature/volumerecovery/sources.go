@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
 	"github.com/blockhouse-san/blockhouse/node/recovery"
@@ -24,7 +25,7 @@ func (m *Recovery) listSources(ctx context.Context, _ api.Principal, q api.Recov
 	}
 	var others []api.RecoverySource
 	if v != nil {
-		out.Volume, out.Items, others = v.Name, m.replicaSources(ctx, v), snapshotSources(v)
+		out.Volume, out.Items, others = v.Name, m.replicaSources(ctx, v), m.snapshotSources(v)
 	}
 	spares, silent := m.spareCopies(ctx)
 	for _, x := range spares {
@@ -38,7 +39,7 @@ func (m *Recovery) listSources(ctx context.Context, _ api.Principal, q api.Recov
 	out.Warning = silentWarning(silent)
 	if !q.SkipBackups {
 		backups, warning := m.backups.SourcesOf(ctx, out.Volume)
-		others, out.Warning = append(others, backups...), joinWarnings(out.Warning, warning)
+		others, out.Warning = append(others, backups...), advice.JoinWarnings(out.Warning, warning)
 	}
 	for i := range others {
 		if x := &others[i]; v != nil && x.Lacks == "" && !x.Time.IsZero() {
@@ -49,7 +50,7 @@ func (m *Recovery) listSources(ctx context.Context, _ api.Principal, q api.Recov
 	out.Items = append(out.Items, others...)
 	if len(out.Items) == 0 {
 		return out, api.Errorf(api.CodeNotFound, "clusteradm volume recover", "%s",
-			joinWarnings("no replica, spare copy or backup of volume "+q.Name+" was found", out.Warning))
+			advice.JoinWarnings("no replica, spare copy or backup of volume "+q.Name+" was found", out.Warning))
 	}
 	return out, nil
 }
@@ -61,7 +62,7 @@ func (m *Recovery) replicaSources(ctx context.Context, v *storage.Volume) (out [
 	seen, _ := m.queryReplicas(ctx, []storage.Volume{*v})
 	id, a := v.Config.UUID, m.Assess(v)
 	verdict, undecided := m.Verdicts()[id]
-	best, served := cmp.Or(verdict.Best, a.Best()), m.Served(id, v.Config.Primary) && len(a.States().Able) > 0
+	best, served := cmp.Or(verdict.Best, a.Best()), m.isServed(v)
 	for _, node := range v.Config.Members() {
 		d, files := a.Data(node), seen[id][node]
 		x := api.RecoverySource{From: node, Volume: v.Name, Kind: "replica", Nodes: []string{node}, Time: files.Written, Lacks: d.String()}
@@ -101,12 +102,29 @@ func lacksAfterRollback(v recovery.Verdict, files recovery.Metadata) string {
 	return "any writes that only the absent replicas have"
 }
 
-func snapshotSources(v *storage.Volume) (out []api.RecoverySource) {
+// snapshotSources returns the snapshots of v. Only a volume that is served can be rolled back.
+func (m *Recovery) snapshotSources(v *storage.Volume) (out []api.RecoverySource) {
+	served := m.isServed(v)
 	for i := range v.Snapshots {
-		if s := &v.Snapshots[i]; s.Listed() && s.Usable() && s.Purpose != storage.ForSync {
-			out = append(out, api.RecoverySource{From: "@" + s.Name, Volume: v.Name, Kind: "snapshot", Nodes: s.Nodes,
-				Time: s.Created.Truncate(time.Second), Step: api.StepRollBack})
+		s := &v.Snapshots[i]
+		if !s.Listed() || !s.Usable() || s.Purpose == storage.ForSync {
+			continue
 		}
+		x := api.RecoverySource{From: "@" + s.Name, Volume: v.Name, Kind: "snapshot", Nodes: s.Nodes, Time: s.Created.Truncate(time.Second)}
+		switch {
+		case !slices.ContainsFunc(s.Nodes, m.isMember):
+			x.Obstacle = "its nodes are not online"
+		case !served:
+			x.Obstacle = "the volume is not served; first continue it from a replica that has this snapshot"
+		default:
+			x.Step = api.StepRollBack
+		}
+		out = append(out, x)
 	}
 	return out
+}
+
+// isServed reports whether the primary of v is running, and serves the volume.
+func (m *Recovery) isServed(v *storage.Volume) bool {
+	return m.Served(v.Config.UUID, v.Config.Primary) && len(m.Assess(v).States().Able) > 0
 }

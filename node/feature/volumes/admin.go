@@ -21,15 +21,13 @@ type Admin struct {
 
 	queue queue // limits concurrent changes
 	// naming is held from the check of a volume's name until the Raft log has recorded the name.
-	naming nameLock
+	naming Mutex
 	// reserving is held while a reservation of disk space changes, including its undo.
-	reserving nameLock
+	reserving Mutex
 	// tidy lists the nodes that have no replica of an unrecorded volume.
 	tidy tidyNodes
-	// verifying is held while a comparison of a volume with a queued verification is started or stopped.
-	verifying nameLock
 	// removing is held from the last check of a replica until the Raft log has recorded its removal.
-	removing nameLock
+	removing Mutex
 	// survivors delays the changes of replicas that would split a group.
 	survivors placement.SurvivorGuard
 	// isolation delays the changes that a replica requests although it is cut off.
@@ -44,7 +42,6 @@ func (m *Admin) Features() []feature.Feature {
 	return []feature.Feature{m.loadFeature(), m.cloneFeature(), m.setAsideFeature(), m.hiddenFeature(), {
 		Routes:   m.volumeRoutes,
 		Erasures: leader.ExpiredVolumes,
-		Problems: m.unverifiedProblems,
 		WorkerRequests: feature.All(m.ApplyVolume, ipc.VolumeReady, ipc.VolumeCAS, ipc.VolumeRead, ipc.VolumeRemoved,
 			ipc.VolumeErased, ipc.VolumeAges, ipc.VolumeGiven, ipc.VolumeGrown, ipc.VolumeWriteThrough, ipc.VolumeNewer,
 			ipc.VolumeSettled),
@@ -54,9 +51,6 @@ func (m *Admin) Features() []feature.Feature {
 			{Name: "move shared volumes from dead nodes", Every: leader.SlowInterval, Limit: time.Minute, Run: dead.run},
 			{Name: "move shared volumes from nodes that lost their disks", Every: leader.SlowInterval, Limit: time.Minute,
 				Run: lost.run},
-			m.InfrequentTask("record differences between replicas", m.recordDifferences),
-			m.InfrequentTask("record unverified blocks", m.recordUnverified),
-			m.InfrequentTask("run queued verifications", m.runDueVerifications),
 		},
 	}}
 }

@@ -5,6 +5,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/block/replica"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 )
 
@@ -48,7 +49,7 @@ func TestCheckReplicaAdd(t *testing.T) {
 
 func TestWarningsOnOneLine(t *testing.T) {
 	t.Parallel()
-	if got := warnings("", "a", "", "b"); got != "a; b" {
+	if got := advice.JoinWarnings("", "a", "", "b"); got != "a; b" {
 		t.Errorf("%q", got)
 	}
 }

@@ -2,6 +2,7 @@ package volumes
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
@@ -36,4 +37,20 @@ func (m *Admin) refuseStuck(ctx context.Context, v *storage.Volume) error {
 	return api.Errorf(api.CodeRefused, cmd,
 		"volume %s is not available: its replicas are waiting for each other, "+
 			"or for a replica that may have newer data. To recover: %s", v.Name, act)
+}
+
+// AwaitReports waits for at most one lease period until the in-sync replicas of v have reported, and returns the
+// record as of then. A new leader would otherwise miss a difference that its predecessor has shown but not committed.
+func (m *Admin) AwaitReports(ctx context.Context, v *storage.Volume) *storage.Volume {
+	ctx, cancel := context.WithTimeout(ctx, m.Config.Times().TTL)
+	defer cancel()
+	m.AwaitVolume(ctx, v.Config.UUID, func(now *storage.Volume) bool {
+		leases := m.Table.Leases()
+		v = now
+		return !slices.ContainsFunc(now.Config.ISR, func(node string) bool {
+			record, _ := m.Record(node)
+			return record.Active() && leases[node].Report(now.Config.UUID) == nil
+		})
+	})
+	return v
 }

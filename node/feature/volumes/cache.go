@@ -15,7 +15,7 @@ func (m *Admin) volumeCache(ctx context.Context, who api.Principal, v *storage.V
 // refuseLoggedIn returns an error if a host is using the volume. The write cache must not be
 // enabled for a host that has already read that there is no write cache.
 func (m *Admin) refuseLoggedIn(ctx context.Context, v *storage.Volume) error {
-	host, err := m.loggedInHost(ctx, v, "enable the write cache of volume "+v.Name)
+	host, err := m.LoggedInHost(ctx, v, "enable the write cache of volume "+v.Name)
 	if err != nil || host == "" {
 		return err
 	}
@@ -24,8 +24,8 @@ func (m *Admin) refuseLoggedIn(ctx context.Context, v *storage.Volume) error {
 			"that host would send no flushes until it logs in again", v.Name, host)
 }
 
-// loggedInHost returns a host that is using the volume, or "". An error names the operation.
-func (m *Admin) loggedInHost(ctx context.Context, v *storage.Volume, operation string) (string, error) {
+// LoggedInHost returns a host that is using the volume, or "". An error names the operation.
+func (m *Admin) LoggedInHost(ctx context.Context, v *storage.Volume, operation string) (string, error) {
 	p, err := m.ViewWithSessions(ctx, operation)
 	if err != nil {
 		return "", err

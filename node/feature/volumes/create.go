@@ -63,7 +63,7 @@ func (m *Admin) volumeCreate(ctx context.Context, who api.Principal, q api.Volum
 	}
 	p := m.View(ctx)
 	a, err := showVolume(p, c.who, v.Config.UUID)
-	a.Warning = warnings(m.creationWarning(p, &a), c.ownerWarning())
+	a.Warning = advice.JoinWarnings(m.creationWarning(p, &a), c.ownerWarning())
 	return a, err
 }
 
@@ -403,9 +403,9 @@ func (m *Admin) creationWarning(p status.View, v *api.Volume) string {
 		state = syncWarning(v, status.Nodes(p))
 	}
 	if node := m.NodeWithoutDisk(); node != "" {
-		state = warnings(state, "the data disk of "+node+" is not mounted, so a lost volume with this name would go unnoticed")
+		state = advice.JoinWarnings(state, "the data disk of "+node+" is not mounted, so a lost volume with this name would go unnoticed")
 	}
-	return warnings(state, m.thinWarning(v, 0), cacheWarning(v), voteWarning(VotersIn(p), len(v.Replicas)))
+	return advice.JoinWarnings(state, m.thinWarning(v, 0), cacheWarning(v), voteWarning(VotersIn(p), len(v.Replicas)))
 }
 
 // syncWarning returns the warning for a new volume whose replicas are not all in sync.

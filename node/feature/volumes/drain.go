@@ -13,6 +13,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
 	"github.com/blockhouse-san/blockhouse/node/core/leader"
+	"github.com/blockhouse-san/blockhouse/node/core/placement"
 )
 
 // StartHandover requests that the first of the nodes that can serve the volume becomes its primary,
@@ -91,6 +92,20 @@ func (m *Admin) DrainHandler(ctx context.Context, _ api.Principal, q DrainReques
 	return m.drainNode(ctx, q.Node)
 }
 
+// drainDestinations returns the nodes that could take v over from node, the best first. It returns nil if
+// node does not serve v.
+func drainDestinations(paths *placement.Paths, v *storage.Volume, spots []placement.StorageNode, node string) (nodes []string) {
+	if v.Config.Primary != node || v.State != storage.Ready {
+		return nil
+	}
+	for _, c := range paths.Destinations(v, spots) {
+		if len(c.Unreadable) == 0 {
+			nodes = append(nodes, c.Node)
+		}
+	}
+	return nodes
+}
+
 // drainNode moves the volumes of a stopping node to the best other nodes. It does so even if a host or a
 // volume of a group cannot follow, because the node stops in any case.
 func (m *Admin) drainNode(ctx context.Context, node string) (api.Done, error) {
@@ -98,15 +113,7 @@ func (m *Admin) drainNode(ctx context.Context, node string) (api.Done, error) {
 	spots, vols := m.Lead.StorageNodes()
 	paths, moved := m.Lead.Paths(), map[string]string{}
 	for id, v := range vols {
-		if v.Config.Primary != node || v.State != storage.Ready {
-			continue
-		}
-		var nodes []string
-		for _, c := range paths.Destinations(v, spots) {
-			if len(c.Unreadable) == 0 { // a leave drains the node before it can be refused
-				nodes = append(nodes, c.Node)
-			}
-		}
+		nodes := drainDestinations(paths, v, spots, node)
 		if len(nodes) == 0 {
 			continue
 		}

@@ -52,6 +52,24 @@ func (m *Admin) volumeHandover(ctx context.Context, _ api.Principal, v *storage.
 	return done, err
 }
 
+// HandOverToWinner makes the winner of a dispute the primary of v. With force, it does so even if the
+// hosts behind a floating address then have to wait until the other replicas have been rebuilt.
+func (m *Admin) HandOverToWinner(ctx context.Context, v *storage.Volume, winner string, force bool) error {
+	m.awaitSources(ctx, v)
+	if err := m.Lead.Paths().RefuseWinner(v, winner, force); err != nil {
+		return err
+	}
+	if v.Config.Primary == winner && cmp.Or(v.Config.Preferred, winner) == winner {
+		return nil
+	}
+	if err := cmp.Or(m.refuseStuck(ctx, v), m.refuseDrained(v, winner)); err != nil {
+		return err
+	}
+	// A host without a path to the winner gets the volume back when its node is in sync again.
+	_, err := m.handOver(ctx, v, api.VolumeHandover{To: winner}, []*storage.Volume{v})
+	return err
+}
+
 // reconnectTime is how long a handover waits for a host that is expected to log in to the new primary.
 const reconnectTime = 8 * time.Second
 

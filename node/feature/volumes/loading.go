@@ -65,7 +65,7 @@ func (m *Admin) beginLoad(ctx context.Context, who api.Principal, c creation, ki
 	}
 	p := m.View(ctx)
 	shown, err := showVolume(p, c.who, v.Config.UUID)
-	shown.Warning = warnings(m.creationWarning(p, &shown), c.ownerWarning())
+	shown.Warning = advice.JoinWarnings(m.creationWarning(p, &shown), c.ownerWarning())
 	return shown, err
 }
 

@@ -3,6 +3,7 @@ package volumes
 import (
 	"fmt"
 
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/erasure"
 )
@@ -26,7 +27,7 @@ func selectedNumberWarning(s *storage.State, l storage.LUN, pause *erasure.Pause
 			"in that case, delete the LUN and choose an unused number with --lun", condition, l.Number)
 	}
 	if l.Number > maxPortableLUN {
-		text = warnings(text, fmt.Sprintf("some hosts cannot address LUN %d, because it is above %d; "+
+		text = advice.JoinWarnings(text, fmt.Sprintf("some hosts cannot address LUN %d, because it is above %d; "+
 			"for such a host, use another target, or add --lun with a lower number that no host uses any longer", l.Number, maxPortableLUN))
 	}
 	return text

@@ -54,7 +54,7 @@ func (m *Admin) CreateLUN(ctx context.Context, who api.Principal, q api.LUNCreat
 	}
 	m.awaitSources(ctx, &v)
 	// The lock keeps two concurrent requests with if_not_exists from creating two LUNs.
-	unlock, err := m.naming.lock(ctx)
+	unlock, err := m.naming.Lock(ctx)
 	if err != nil {
 		return api.LUN{}, err
 	}
@@ -140,11 +140,11 @@ func (m *Admin) finishLUN(ctx context.Context, l storage.LUN, q api.LUNCreate, w
 	p := m.View(ctx)
 	if l.Request == q.RequestID { // if_not_exists has not found an older LUN
 		l.Shared = q.Shared
-		warning = warnings(warning, m.SecondWriterWarning(l), reusedNumberWarning(p.Storage, l),
+		warning = advice.JoinWarnings(warning, m.SecondWriterWarning(l), reusedNumberWarning(p.Storage, l),
 			placement.FailoverWarning(p.Storage, l.Volume))
 		if q.LUN == storage.NextFree {
 			m.Cluster().Read(func(v machines.View) {
-				warning = warnings(warning, selectedNumberWarning(p.Storage, l, leader.ErasurePauseIn(v)))
+				warning = advice.JoinWarnings(warning, selectedNumberWarning(p.Storage, l, leader.ErasurePauseIn(v)))
 			})
 		}
 	}

@@ -12,13 +12,14 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 )
 
-// nameLock is a mutex whose waiters give up when their context ends. The zero value is unlocked.
-type nameLock struct {
+// Mutex is a mutex whose waiters give up when their context ends. The zero value is unlocked.
+type Mutex struct {
 	once sync.Once
 	held chan struct{}
 }
 
-func (l *nameLock) lock(ctx context.Context) (unlock func(), err error) {
+// Lock waits for the mutex, and returns the function that releases it.
+func (l *Mutex) Lock(ctx context.Context) (unlock func(), err error) {
 	l.once.Do(func() { l.held = make(chan struct{}, 1) })
 	select {
 	case l.held <- struct{}{}:
@@ -32,7 +33,7 @@ func (l *nameLock) lock(ctx context.Context) (unlock func(), err error) {
 // state machine accepts the names that earlier releases accepted, so the leader checks the stricter
 // rules here, one command at a time.
 func (m *Admin) applyNamed(ctx context.Context, c fsm.Command, check func(*storage.Machine) error) error {
-	unlock, err := m.naming.lock(ctx)
+	unlock, err := m.naming.Lock(ctx)
 	if err != nil {
 		return err
 	}

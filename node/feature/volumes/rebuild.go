@@ -74,7 +74,7 @@ func (m *Admin) ApplySettings(ctx context.Context, id string, want storage.Setti
 	}
 	note := func(setting, verb string, err error) {
 		if err != nil {
-			warning = warnings(warning, fmt.Sprintf("volume %s did not get its %s (see %s): %s",
+			warning = advice.JoinWarnings(warning, fmt.Sprintf("volume %s did not get its %s (see %s): %s",
 				v.Name, setting, advice.Run("%s --help", verb), httpapi.Error(err).Message))
 		}
 	}

@@ -56,7 +56,7 @@ func (m *Admin) removeUnfinished(ctx context.Context, v *storage.Volume, node st
 
 // eraseDispensable commits the order for the replica on node if that replica is still dispensable.
 func (m *Admin) eraseDispensable(ctx context.Context, v *storage.Volume, node string, order erasure.Order) (fsm.Result, error) {
-	unlock, err := m.removing.lock(ctx)
+	unlock, err := m.removing.Lock(ctx)
 	if err != nil {
 		return fsm.Result{}, err
 	}

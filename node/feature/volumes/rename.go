@@ -31,7 +31,7 @@ func (m *Admin) volumeRename(ctx context.Context, who api.Principal, v *storage.
 	}
 	for _, deleted := range p.Storage.Deleted {
 		if deleted.Name == c.To {
-			renamed.Warning = warnings(renamed.Warning,
+			renamed.Warning = advice.JoinWarnings(renamed.Warning,
 				"a deleted volume is also named "+c.To+", and can now be undeleted only with --as NAME")
 			break
 		}

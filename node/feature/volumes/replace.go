@@ -6,6 +6,7 @@ import (
 	"crypto/rand"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/google/uuid"
@@ -24,6 +25,18 @@ import (
 
 // replacePoll is how often the leader checks whether a node has stopped serving a replaced volume.
 const replacePoll = 20 * time.Millisecond
+
+// maxKeptPrefix is how much of its name a replaced volume keeps, which leaves room for the suffix.
+const maxKeptPrefix = 100
+
+// NewReplacement returns the name and the identity under which a volume is kept after the request with the given ID
+// has replaced it. The identity does not derive from the UUID of any volume.
+func NewReplacement(volume, request string) (storage.Replacement, error) {
+	// A name with a dot may be reserved for a tenant.
+	name := fmt.Sprintf("%.*s-replaced-%.6s", maxKeptPrefix, strings.ReplaceAll(volume, ".", "-"), request)
+	identity, err := UnusedIdentity(name)
+	return storage.Replacement{Name: name, Identity: identity}, err
+}
 
 // UnusedIdentity returns a portable identity that does not derive from the UUID of any volume.
 func UnusedIdentity(name string) (storage.Identity, error) {

@@ -30,7 +30,6 @@ const PathDrain = "/v1/cluster/drain"
 const (
 	PathStoreProbe = "/v1/cluster/store-probe"
 	PathDiskProbe  = "/v1/cluster/disk-probe"
-	PathScrub      = "/v1/cluster/scrub"
 )
 
 // replicaRoutes registers the handlers for replicated volumes.
@@ -44,13 +43,10 @@ func (m *Admin) replicaRoutes(mux *httpapi.Router) {
 	httpapi.Change(mux, api.RouteSetVolumeCache, OfVolume(m, m.volumeCache))
 	httpapi.Change(mux, api.RouteReserveVolume, OfVolume(m, m.volumeReserve))
 	httpapi.Change(mux, api.RouteSetMinInSync, OfVolume(m, m.volumeMinInSync))
-	httpapi.Change(mux, api.RouteVerifyVolume, OfVolume(m, m.volumeVerify))
-	httpapi.Change(mux, api.RouteScrubVolume, OfVolume(m, m.volumeScrub))
 	httpapi.Change(mux, routeDrain, m.DrainHandler)
 	// These routes are handled locally and are not forwarded to the leader.
 	httpapi.Direct(mux, routeStoreProbe, m.storeProbeHandler)
 	httpapi.Direct(mux, routeDiskProbe, m.diskProbeHandler)
-	httpapi.Direct(mux, routeScrub, m.scrubHandler)
 }
 
 // OfVolume returns a handler that calls h with the volume that the path of the request names.
@@ -98,7 +94,7 @@ func (m *Admin) AwaitVolume(ctx context.Context, id string, ok func(v *storage.V
 
 func (m *Admin) replicaAdd(ctx context.Context, who api.Principal, v *storage.Volume, q api.ReplicaAdd,
 	discard bool) (api.Done, error) {
-	v = m.awaitReports(ctx, v)
+	v = m.AwaitReports(ctx, v)
 	spots, _ := m.Lead.StorageNodes()
 	if q.Replaces != "" && !slices.Contains(v.Config.Members(), q.Replaces) {
 		return api.Done{}, api.Errorf(api.CodeNotFound, advice.Run("volume replica add %s %s", v.Name, q.Replaces),
@@ -222,7 +218,7 @@ func (m *Admin) replicaRemove(ctx context.Context, who api.Principal, req api.Re
 	if err != nil {
 		return api.Done{}, err
 	}
-	v = *m.awaitReports(ctx, &v)
+	v = *m.AwaitReports(ctx, &v)
 	if err := m.guardLastData(who, &v, req.Node); err != nil {
 		return api.Done{}, err
 	}
@@ -240,23 +236,44 @@ func (m *Admin) replicaRemove(ctx context.Context, who api.Principal, req api.Re
 		v.Name, req.Node))
 }
 
-// CheckReplicasOf returns an error if a volume needs its replica on a node that is about to leave.
+// CheckReplicasOf returns an error if a volume needs its replica on a node that is about to leave. It
+// assumes that the node can hand each of its volumes over to the best other node.
 func (m *Admin) CheckReplicasOf(ctx context.Context, node string) error {
-	_, vols := m.Lead.StorageNodes()
+	reported, cancel := context.WithTimeout(ctx, m.Config.Times().TTL)
+	defer cancel()
+	for _, v := range m.Storage().Volumes {
+		if v.Config.Primary == node { // a leader that has just taken over from node knows no destination yet
+			m.AwaitReports(reported, v)
+		}
+	}
+	spots, vols := m.Lead.StorageNodes()
+	paths := m.Lead.Paths()
 	for _, v := range vols {
 		if !slices.Contains(v.Config.Members(), node) {
 			continue
 		}
-		if err := cmp.Or(m.refuseNeeded(ctx, v, node), v.RefuseBelowMinimum(node), v.RefuseRemoval(node)); err != nil {
+		drained := v.Clone()
+		if to := drainDestinations(paths, v, spots, node); len(to) > 0 {
+			drained.Config.Primary = to[0]
+		}
+		if err := cmp.Or(m.refuseNeeded(ctx, v, node), v.RefuseBelowMinimum(node), drained.RefuseRemoval(node)); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// RemoveReplicasOf removes the replicas of a node that is leaving the cluster. The caller has called
-// CheckReplicasOf, so that it stops midway only if a volume changes meanwhile.
+// RemoveReplicasOf hands over the volumes of a node that is leaving the cluster, and removes its replicas. The caller has
+// called CheckReplicasOf, so that it stops midway only if a volume changes meanwhile.
 func (m *Admin) RemoveReplicasOf(ctx context.Context, node string) error {
+	draining, cancel := context.WithTimeout(ctx, leader.DrainTime)
+	defer cancel()
+	if _, err := m.drainNode(draining, node); err != nil {
+		return err
+	}
+	if err := m.CheckReplicasOf(ctx, node); err != nil { // this waits for the reports of the new primaries
+		return err
+	}
 	_, vols := m.Lead.StorageNodes()
 	for _, v := range vols {
 		if !slices.Contains(v.Config.Members(), node) {

@@ -59,7 +59,7 @@ func (c *creation) checkReserve() error {
 // reserve makes the replicas of a volume reserve space for size bytes, or none if size is 0. If a
 // running replica cannot, it restores the previous reservation and returns an error.
 func (m *Admin) reserve(ctx context.Context, id string, size int64) error {
-	unlock, err := m.reserving.lock(ctx)
+	unlock, err := m.reserving.Lock(ctx)
 	if err != nil {
 		return err
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/block"
 	"github.com/blockhouse-san/blockhouse/block/file"
 	"github.com/blockhouse-san/blockhouse/block/integrity"
+	"github.com/blockhouse-san/blockhouse/block/replica"
 	"github.com/blockhouse-san/blockhouse/block/store"
 	"github.com/blockhouse-san/blockhouse/block/storeurl"
 	"github.com/blockhouse-san/blockhouse/clvm/lvmap"
@@ -320,4 +321,18 @@ func (m *Admin) EmitCheckEvents(node string, before, now []ipc.VolumeReport) {
 			m.Event("volume.compared", comparedText(name, &r.Replica.Verify), data)
 		}
 	}
+}
+
+// comparedText returns the message of the event that is emitted when a comparison ends.
+func comparedText(name string, v *replica.Verify) string {
+	out := fmt.Sprintf("the replica comparison of volume %s is %s after %d of %d bytes: ", name, v.State, v.Done, v.Size)
+	if v.Differ == 0 {
+		return out + "no differences were found"
+	}
+	out += fmt.Sprintf("%d damaged or differing bytes were repaired", v.Differ-v.Open)
+	if v.Open > 0 {
+		out += fmt.Sprintf("; %d bytes still differ, and the cluster cannot determine which replica is correct; "+
+			"choose one with %s", v.Open, advice.Run("volume recover %s --from NODE", name))
+	}
+	return out
 }

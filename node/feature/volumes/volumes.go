@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
@@ -280,9 +279,4 @@ func (m *Admin) thinWarning(v *api.Volume, had int64) string {
 	}
 	spots, _ := m.Lead.StorageNodes()
 	return placement.ThinWarning(spots, v.Replicas, had, v.Size)
-}
-
-// warnings joins the non-empty warnings into one line.
-func warnings(ws ...string) string {
-	return strings.Join(slices.DeleteFunc(ws, func(w string) bool { return w == "" }), "; ")
 }

@@ -88,10 +88,11 @@ console.log(JSON.stringify(confirmed));
 for (const [flags, want] of [
   [{ from: "n2" }, "volume force-promote db --node n2 --reason REASON --confirm db"],
   [{ from: "0b5e", as: "db-0b5e" }, "volume adopt 0b5e --as db-0b5e"],
+  [{ from: "NODE" }, "volume verify db --from FROM"],
   [{ from: "7c1d" }, "volume undelete 7c1d"],
   [{ from: "nas/b1", replicas: "2" }, "backup restore nas b1 db --in-place --replicas 2"],
 ] as [Record<string, string>, string][]) {
-  const form = await remedyFor({ name: "volume recover", args: ["db"], flags })?.build({ act, get });
+  const form = await remedyFor({ name: "volume recover", args: ["db"], flags, placeholders: ["NODE"] })?.build({ act, get });
   assert.ok(form, want);
   assert.equal(act.commandLine(form, act.initialValues(form)), `clusteradm ${want}`);
 }

@@ -88,6 +88,11 @@ async function recoveryForm({ act, get, args: [name], flags }: Parameters<Form["
   return { ...action, fields: action.fields.map((f) => (f.name === "node" ? { ...f, initial: from } : f)) };
 }
 
+const replicaChoice = onVolume("Choose the correct replica", (a, volume) => a.chooseReplica(volume), {
+  needs: "from",
+  choose: true,
+});
+
 /** forms has the forms for each action, by the action's name. The first form that fits the arguments is used. */
 export const forms: Record<string, Form | Form[] | undefined> = {
   "acl remove": named("Remove from the ACL", (a, { name }, entry) => a.disallowInitiator(name, entry), { operands: 2 }),
@@ -187,13 +192,16 @@ export const forms: Record<string, Form | Form[] | undefined> = {
   "volume delete": onVolume("Delete the volume", (a, volume) => a.deleteVolume(volume)),
   "volume handover": onVolume("Hand over", (a, volume) => a.handoverVolume(volume), { flags: ["to", "stay", "force"] }),
   "volume min-in-sync": onVolume("Lower the minimum", (a, volume) => a.setMinInSync(volume), { needs: "replicas" }),
-  "volume recover": {
-    label: "Recover the volume",
-    operands: 1,
-    needs: "from",
-    flags: ["as", "give-up", "replicas", "skip-damaged"],
-    open: recoveryForm,
-  },
+  "volume recover": [
+    {
+      label: "Recover the volume",
+      operands: 1,
+      needs: "from",
+      flags: ["as", "give-up", "replicas", "skip-damaged"],
+      open: recoveryForm,
+    },
+    replicaChoice,
+  ],
   "volume replica add": onVolume("Add a replica", (a, volume) => a.addReplica(volume), { field: "node" }),
   "volume replica remove": onVolume("Remove the replica", (a, volume, node) => a.removeReplica(volume, node), {
     operands: 2,
@@ -204,7 +212,7 @@ export const forms: Record<string, Form | Form[] | undefined> = {
   }),
   "volume resize": onVolume("Resize", (a, volume) => a.resizeVolume(volume), { flags: ["size"] }),
   "volume verify": [
-    onVolume("Choose the correct replica", (a, volume) => a.chooseReplica(volume), { needs: "from", choose: true }),
+    replicaChoice,
     onVolume("Accept the blocks", (a, volume) => a.acceptBlocks(volume), { needs: "accept" }),
   ],
 };

@@ -1,4 +1,4 @@
-package volumes
+package verification
 
 import (
 	"context"
@@ -6,34 +6,23 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
-	"github.com/blockhouse-san/blockhouse/node/core/status"
 	"github.com/blockhouse-san/blockhouse/node/ipc"
 )
 
 // LastScrub returns the primary's report of its running or most recent scrub of a volume, or of its
 // replica comparison if compare is set. It also reports whether the primary serves the volume.
-func (m *Admin) LastScrub(v *storage.Volume, compare bool) (last api.Scrub, served bool) {
+func (m *Verifier) LastScrub(v *storage.Volume, compare bool) (last api.Scrub, served bool) {
 	seen := m.Table.Leases()[v.Config.Primary]
 	r := seen.Report(v.Config.UUID)
 	if r == nil {
 		return last, false
 	}
-	var found *api.Scrub
-	switch {
-	case compare && r.Replica != nil:
-		found = status.Compared(r.Replica.Verify)
-	case !compare && r.Checks != nil:
-		found = status.Checksums(r.Checks).Scrub
-	}
-	if found != nil {
-		last = *found
-	}
-	return last, seen.Left > 0 && r.State == "serving"
+	return *m.reportedScrub(v, ipc.Scrub{UUID: v.Config.UUID, Copies: compare}), seen.Left > 0 && r.State == "serving"
 }
 
 // RequestScrub starts or stops a scrub of a volume, or a replica comparison if compare is set. It
 // returns when the primary has confirmed the request.
-func (m *Admin) RequestScrub(ctx context.Context, v *storage.Volume, compare bool, q api.VolumeScrub) error {
+func (m *Verifier) RequestScrub(ctx context.Context, v *storage.Volume, compare bool, q api.VolumeScrub) error {
 	_, err := m.controlScrub(ctx, v, ipc.Scrub{Rate: q.Rate, Stop: q.Stop, Copies: compare}, "scrub",
 		advice.Run("volume status %s", v.Name))
 	return err

@@ -1,4 +1,4 @@
-package volumes
+package verification
 
 import (
 	"context"
@@ -31,9 +31,9 @@ type dueVerification struct {
 var dueVerifications = setting.Key[map[string]dueVerification]{Name: "volumes.verifications"}
 
 // VerifyAll queues a comparison of the replicas of every replicated volume, and returns their number.
-func (m *Admin) VerifyAll(ctx context.Context, reason string) (int, error) {
+func (m *Verifier) VerifyAll(ctx context.Context, reason string) (int, error) {
 	var ids []string
-	for id, v := range m.reports().Storage.Volumes {
+	for id, v := range m.ReplicaView().Storage.Volumes {
 		if len(v.Config.Members()) > 1 {
 			ids = append(ids, id)
 		}
@@ -41,7 +41,7 @@ func (m *Admin) VerifyAll(ctx context.Context, reason string) (int, error) {
 	return len(ids), m.queueVerifications(ctx, ids, reason)
 }
 
-func (m *Admin) queueVerifications(ctx context.Context, ids []string, reason string) error {
+func (m *Verifier) queueVerifications(ctx context.Context, ids []string, reason string) error {
 	if len(ids) == 0 {
 		return nil
 	}
@@ -85,11 +85,11 @@ func readyToVerify(p *status.View, v *storage.Volume) bool {
 
 // runDueVerifications removes the completed verifications from the queue, and runs the others one at
 // a time.
-func (m *Admin) runDueVerifications(ctx context.Context) {
+func (m *Verifier) runDueVerifications(ctx context.Context) {
 	if due, _ := dueVerifications.Get(m.Host); len(due) == 0 {
 		return
 	}
-	p, busy := m.reports(), false
+	p, busy := m.ReplicaView(), false
 	due, err := dueVerifications.Update(ctx, m.Host, func(all *map[string]dueVerification) error {
 		maps.DeleteFunc(*all, func(id string, d dueVerification) bool {
 			running, done := d.progress(p, p.Storage.Volumes[id])
@@ -114,21 +114,21 @@ func (m *Admin) runDueVerifications(ctx context.Context) {
 	}
 }
 
-func (m *Admin) isQueued(id string) bool {
+func (m *Verifier) isQueued(id string) bool {
 	due, _ := dueVerifications.Get(m.Host)
 	_, queued := due[id]
 	return queued
 }
 
 // isAutomatic reports whether the leader has started the given comparison of a volume.
-func (m *Admin) isAutomatic(id string, s *api.Scrub) bool {
+func (m *Verifier) isAutomatic(id string, s *api.Scrub) bool {
 	due, _ := dueVerifications.Get(m.Host)
 	return due[id].Automatic && due[id].Began.Equal(s.Began)
 }
 
 // noteComparison updates the queue after a comparison of a volume was started or stopped. An operator
 // cancels an automatic verification by stopping it.
-func (m *Admin) noteComparison(ctx context.Context, v *storage.Volume, s *api.Scrub, stopped, automatic bool) {
+func (m *Verifier) noteComparison(ctx context.Context, v *storage.Volume, s *api.Scrub, stopped, automatic bool) {
 	id := v.Config.UUID
 	if !m.isQueued(id) {
 		return
@@ -137,7 +137,7 @@ func (m *Admin) noteComparison(ctx context.Context, v *storage.Volume, s *api.Sc
 		switch d, queued := (*all)[id]; {
 		case stopped && d.Automatic && d.Began.Equal(s.Began):
 			delete(*all, id)
-		case queued && !stopped && readyToVerify(m.reports(), v):
+		case queued && !stopped && readyToVerify(m.ReplicaView(), v):
 			(*all)[id] = dueVerification{Reason: d.Reason, Began: s.Began, Epoch: v.Config.Epoch, Automatic: automatic}
 		}
 		return nil

@@ -1,4 +1,4 @@
-package volumes
+package verification
 
 import (
 	"cmp"
@@ -14,7 +14,6 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/block/integrity"
 	"github.com/blockhouse-san/blockhouse/internal/advice"
-	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/policy"
 	"github.com/blockhouse-san/blockhouse/node/core/setting"
@@ -65,18 +64,11 @@ func (u unverifiedByNode) keeper() string {
 	return ""
 }
 
-// reports returns a view that has only the volumes and the reports of the nodes.
-func (m *Admin) reports() *status.View {
-	p := &status.View{Leases: m.Table.Leases()}
-	m.Cluster().Read(func(v machines.View) { p.Storage = v.Storage.Shared() })
-	return p
-}
-
 // recordUnverified commits the unverified blocks that the nodes report. It queues a verification of a
 // volume whose blocks were accepted without a comparison of its replicas.
-func (m *Admin) recordUnverified(ctx context.Context) {
+func (m *Verifier) recordUnverified(ctx context.Context) {
 	_, err := unverifiedBlocks.Update(ctx, m.Host, func(all *map[string]unverifiedByNode) error {
-		p, next := m.reports(), map[string]unverifiedByNode{}
+		p, next := m.ReplicaView(), map[string]unverifiedByNode{}
 		var uncompared []string
 		for id, v := range p.Storage.Volumes {
 			reported := reportedUnverified(p, v)
@@ -100,7 +92,7 @@ func (m *Admin) recordUnverified(ctx context.Context) {
 }
 
 // unverifiedProblems returns one problem for each volume that has unverified blocks.
-func (m *Admin) unverifiedProblems(p status.View) (out []api.Problem) {
+func (m *Verifier) unverifiedProblems(p status.View) (out []api.Problem) {
 	recorded, _ := unverifiedBlocks.Get(m.Host) // recordUnverified logs a setting that cannot be decoded
 	for id, v := range p.Storage.Volumes {
 		if u := recorded[id].with(reportedUnverified(&p, v)); len(u) > 0 {
@@ -146,15 +138,15 @@ func unverifiedProblem(volume string, all unverifiedByNode) api.Problem {
 
 // acceptUnverified ends the problem of a volume's unverified blocks with the version that an operator
 // has chosen.
-func (m *Admin) acceptUnverified(ctx context.Context, who api.Principal, v *storage.Volume,
+func (m *Verifier) acceptUnverified(ctx context.Context, who api.Principal, v *storage.Volume,
 	q api.VolumeScrub) (api.Done, error) {
 	if q != (api.VolumeScrub{Accept: q.Accept}) || q.Accept != ipc.AcceptCurrent && q.Accept != ipc.AcceptKept {
 		return api.Done{}, api.Errorf(api.CodeUsage, "clusteradm volume verify --help",
-			"invalid use of --accept: must be %s or %s, without --from, --rate or --stop", ipc.AcceptCurrent, ipc.AcceptKept)
+			"invalid use of --accept: must be %s or %s, without --from, --force, --rate or --stop", ipc.AcceptCurrent, ipc.AcceptKept)
 	}
 	id := v.Config.UUID
 	recorded, _ := unverifiedBlocks.Get(m.Host) // Update reports the error
-	reported := reportedUnverified(m.reports(), v)
+	reported := reportedUnverified(m.ReplicaView(), v)
 	all := recorded[id].with(reported)
 	if all.keeper() != "" {
 		if err := who.Require(api.RoleAdmin, "discard a version of the blocks of volume "+v.Name); err != nil {
@@ -194,7 +186,7 @@ func (m *Admin) acceptUnverified(ctx context.Context, who api.Principal, v *stor
 }
 
 // checkKeptRestorable returns an error unless the primary has kept blocks and no host uses the volume.
-func (m *Admin) checkKeptRestorable(ctx context.Context, v *storage.Volume, all, reported unverifiedByNode) error {
+func (m *Verifier) checkKeptRestorable(ctx context.Context, v *storage.Volume, all, reported unverifiedByNode) error {
 	switch node := reported.keeper(); {
 	case all.keeper() == "":
 		return api.Errorf(api.CodeConflict, "clusteradm status", "volume %s has no kept blocks", v.Name)
@@ -208,7 +200,7 @@ func (m *Admin) checkKeptRestorable(ctx context.Context, v *storage.Volume, all,
 		return api.Errorf(api.CodeConflict, advice.Run("volume show %s", v.Name),
 			"cannot restore the kept blocks of volume %s while it is being loaded or rolled back", v.Name)
 	}
-	host, err := m.loggedInHost(ctx, v, "restore the kept blocks of volume "+v.Name)
+	host, err := m.LoggedInHost(ctx, v, "restore the kept blocks of volume "+v.Name)
 	if err == nil && host != "" {
 		return api.Errorf(api.CodeRefused, "clusteradm session list",
 			"cannot restore the kept blocks of volume %s while %s is logged in to its target", v.Name, host)
@@ -217,7 +209,7 @@ func (m *Admin) checkKeptRestorable(ctx context.Context, v *storage.Volume, all,
 }
 
 // clearUnverified sends a decision to a node, and waits until the node reports no unverified blocks.
-func (m *Admin) clearUnverified(ctx context.Context, v *storage.Volume, node string, s ipc.Scrub) error {
+func (m *Verifier) clearUnverified(ctx context.Context, v *storage.Volume, node string, s ipc.Scrub) error {
 	if err := m.sendScrub(ctx, node, s); err != nil {
 		return err
 	}
@@ -232,7 +224,7 @@ func (m *Admin) clearUnverified(ctx context.Context, v *storage.Volume, node str
 	}
 }
 
-func (m *Admin) forgetUnverified(ctx context.Context, id string, nodes []string) error {
+func (m *Verifier) forgetUnverified(ctx context.Context, id string, nodes []string) error {
 	_, err := unverifiedBlocks.Update(ctx, m.Host, func(all *map[string]unverifiedByNode) error {
 		for _, node := range nodes {
 			delete((*all)[id], node)

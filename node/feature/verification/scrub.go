@@ -1,4 +1,4 @@
-package volumes
+package verification
 
 import (
 	"cmp"
@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
-	"github.com/blockhouse-san/blockhouse/block/replica"
 	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
@@ -16,13 +15,17 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/ipc"
 )
 
+var errForceAlone = api.Errorf(api.CodeUsage, "clusteradm volume verify --help", "--force applies only to volume verify --from")
+
 // volumeScrub makes the primary verify the whole volume against its checksums. If several replicas
 // are in sync, it compares them instead. The comparison verifies the checksums of each replica as
 // it reads, and repairs damaged blocks from another replica.
-func (m *Admin) volumeScrub(ctx context.Context, who api.Principal, v *storage.Volume, q api.VolumeScrub) (api.Done, error) {
+func (m *Verifier) volumeScrub(ctx context.Context, who api.Principal, v *storage.Volume, q api.VolumeScrub) (api.Done, error) {
 	switch {
 	case q.Accept != "":
 		return m.acceptUnverified(ctx, who, v, q)
+	case q.Force:
+		return api.Done{}, errForceAlone
 	case q.From != "":
 		return api.Done{}, api.Errorf(api.CodeUsage, advice.Run("volume verify %s --from %s", v.Name, q.From),
 			"a scrub does not accept --from, because the checksums identify the damaged replica")
@@ -44,15 +47,18 @@ func (m *Admin) volumeScrub(ctx context.Context, who api.Principal, v *storage.V
 
 // volumeVerify starts or stops a comparison of a volume's in-sync replicas. If q.From is set, the
 // replica on that node is authoritative.
-func (m *Admin) volumeVerify(ctx context.Context, who api.Principal, v *storage.Volume, q api.VolumeScrub) (api.Done, error) {
+func (m *Verifier) volumeVerify(ctx context.Context, who api.Principal, v *storage.Volume, q api.VolumeScrub) (api.Done, error) {
 	if q.Accept != "" {
 		return m.acceptUnverified(ctx, who, v, q)
+	}
+	if q.Force && q.From == "" {
+		return api.Done{}, errForceAlone
 	}
 	if q.From != "" {
 		if err := who.Require(api.RoleAdmin, "overwrite replicas with the one on "+q.From); err != nil {
 			return api.Done{}, err
 		}
-		v = m.awaitReports(ctx, v)
+		v = m.AwaitReports(ctx, v)
 	}
 	show := advice.Run("volume status %s", v.Name)
 	stopping := q.Stop && m.reportedScrub(v, ipc.Scrub{UUID: v.Config.UUID, Copies: true}).State == "running"
@@ -71,7 +77,7 @@ func (m *Admin) volumeVerify(ctx context.Context, who api.Principal, v *storage.
 	var losers []string
 	if q.From != "" && q.Rate >= 0 {
 		var err error
-		if v, losers, err = m.setLosersAside(ctx, who, v, q.From); err != nil {
+		if v, losers, err = m.setLosersAside(ctx, v, q.From, q.Force); err != nil {
 			return api.Done{}, err
 		}
 	}
@@ -99,24 +105,10 @@ func (m *Admin) volumeVerify(ctx context.Context, who api.Principal, v *storage.
 	return done, err
 }
 
-// comparedText returns the message of the event that is emitted when a comparison ends.
-func comparedText(name string, v *replica.Verify) string {
-	out := fmt.Sprintf("the replica comparison of volume %s is %s after %d of %d bytes: ", name, v.State, v.Done, v.Size)
-	if v.Differ == 0 {
-		return out + "no differences were found"
-	}
-	out += fmt.Sprintf("%d damaged or differing bytes were repaired", v.Differ-v.Open)
-	if v.Open > 0 {
-		out += fmt.Sprintf("; %d bytes still differ, and the cluster cannot determine which replica is correct; "+
-			"choose one with %s", v.Open, advice.Run("volume verify %s --from NODE", name))
-	}
-	return out
-}
-
 // controlScrub requests that the primary's worker start or stop a scrub or comparison, and returns
 // once the worker has done so. In messages, what is the name of the operation, and show is the
 // command that displays its progress.
-func (m *Admin) controlScrub(ctx context.Context, v *storage.Volume, s ipc.Scrub, what, show string) (api.Done, error) {
+func (m *Verifier) controlScrub(ctx context.Context, v *storage.Volume, s ipc.Scrub, what, show string) (api.Done, error) {
 	if err := m.runScrub(ctx, v, s, what, show, false); err != nil {
 		return api.Done{}, err
 	}
@@ -128,10 +120,10 @@ func (m *Admin) controlScrub(ctx context.Context, v *storage.Volume, s ipc.Scrub
 }
 
 // runScrub implements controlScrub. A requested comparison replaces an automatic one.
-func (m *Admin) runScrub(ctx context.Context, v *storage.Volume, s ipc.Scrub, what, show string, automatic bool) error {
+func (m *Verifier) runScrub(ctx context.Context, v *storage.Volume, s ipc.Scrub, what, show string, automatic bool) error {
 	s.UUID = v.Config.UUID
 	if m.isQueued(s.UUID) {
-		unlock, err := m.verifying.lock(ctx)
+		unlock, err := m.verifying.Lock(ctx)
 		if err != nil {
 			return err
 		}
@@ -160,7 +152,7 @@ func (m *Admin) runScrub(ctx context.Context, v *storage.Volume, s ipc.Scrub, wh
 }
 
 // reportedScrub returns the primary's last pass over a volume of the kind that s requests.
-func (m *Admin) reportedScrub(v *storage.Volume, s ipc.Scrub) *api.Scrub {
+func (m *Verifier) reportedScrub(v *storage.Volume, s ipc.Scrub) *api.Scrub {
 	var is *api.Scrub
 	switch r := m.Table.Leases()[v.Config.Primary].Report(s.UUID); {
 	case r == nil:
@@ -173,7 +165,7 @@ func (m *Admin) reportedScrub(v *storage.Volume, s ipc.Scrub) *api.Scrub {
 }
 
 // sendScrubAndWait sends a request to the primary, and returns the pass that has started or stopped.
-func (m *Admin) sendScrubAndWait(ctx context.Context, v *storage.Volume, s ipc.Scrub, was *api.Scrub,
+func (m *Verifier) sendScrubAndWait(ctx context.Context, v *storage.Volume, s ipc.Scrub, was *api.Scrub,
 	show string) (*api.Scrub, error) {
 	if err := m.sendScrub(ctx, v.Config.Primary, s); err != nil {
 		return nil, err
@@ -190,24 +182,27 @@ func (m *Admin) sendScrubAndWait(ctx context.Context, v *storage.Volume, s ipc.S
 }
 
 // sendScrub sends a scrub request to the storage worker of a node.
-func (m *Admin) sendScrub(ctx context.Context, node string, s ipc.Scrub) error {
+func (m *Verifier) sendScrub(ctx context.Context, node string, s ipc.Scrub) error {
 	if node == m.Self().Node {
 		return m.scrub(s)
 	}
 	p, err := m.Peer(node)
 	if err == nil {
-		_, err = api.Post[api.Done](ctx, m.Client(p), PathScrub, s)
+		_, err = api.Post[api.Done](ctx, m.Client(p), pathScrub, s)
 	}
 	return err
 }
 
-var routeScrub = httpapi.NodeRoute[ipc.Scrub, api.Done]("POST", PathScrub, api.ForMembers)
+// pathScrub is the internal route on which a node passes a request to its storage worker.
+const pathScrub = "/v1/cluster/scrub"
 
-func (m *Admin) scrubHandler(_ context.Context, _ api.Principal, q ipc.Scrub) (api.Done, error) {
+var routeScrub = httpapi.NodeRoute[ipc.Scrub, api.Done]("POST", pathScrub, api.ForMembers)
+
+func (m *Verifier) scrubHandler(_ context.Context, _ api.Principal, q ipc.Scrub) (api.Done, error) {
 	return api.Done{APIVersion: api.Version}, m.scrub(q)
 }
 
-func (m *Admin) scrub(q ipc.Scrub) error {
+func (m *Verifier) scrub(q ipc.Scrub) error {
 	c := m.Workers.Conn(ipc.Storage)
 	if c == nil {
 		return api.Errorf(api.CodeUnreachable, "clusteradm status", "the storage worker of %s is down", m.Self().Node)

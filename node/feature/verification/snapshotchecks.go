@@ -1,4 +1,4 @@
-package volumes
+package verification
 
 import (
 	"context"
@@ -14,7 +14,7 @@ import (
 // snapshotCheckCounts returns the number of checks that were requested of each replica that holds snapshots
 // of v, except the losers. It waits for missing reports, because a new leader would otherwise count an earlier
 // check as new.
-func (m *Admin) snapshotCheckCounts(ctx context.Context, v *storage.Volume, losers []string) (map[string]uint64, error) {
+func (m *Verifier) snapshotCheckCounts(ctx context.Context, v *storage.Volume, losers []string) (map[string]uint64, error) {
 	counts := map[string]uint64{}
 	for _, node := range v.Config.ISR {
 		for !slices.Contains(losers, node) && holdsSnapshots(m.Storage().Volumes[v.Config.UUID], node) {
@@ -34,7 +34,7 @@ func (m *Admin) snapshotCheckCounts(ctx context.Context, v *storage.Volume, lose
 // awaitSnapshotChecks waits until the reports on the snapshots of v reflect the comparison that was requested
 // after snapshotCheckCounts returned before. A client would otherwise take an earlier result for that of this
 // comparison.
-func (m *Admin) awaitSnapshotChecks(ctx context.Context, v *storage.Volume, before map[string]uint64, losers []string) error {
+func (m *Verifier) awaitSnapshotChecks(ctx context.Context, v *storage.Volume, before map[string]uint64, losers []string) error {
 	outdated := func(node string) bool {
 		r := (&status.View{Leases: m.Table.Leases()}).SnapshotReport(v, node)
 		if slices.Contains(losers, node) {
@@ -55,7 +55,7 @@ func (m *Admin) awaitSnapshotChecks(ctx context.Context, v *storage.Volume, befo
 }
 
 // requireStillInSync returns an error if a replica other than the losers has fallen out of sync since v was read.
-func (m *Admin) requireStillInSync(v *storage.Volume, losers []string) error {
+func (m *Verifier) requireStillInSync(v *storage.Volume, losers []string) error {
 	now := m.Storage().Volumes[v.Config.UUID]
 	for _, node := range v.Config.ISR {
 		if !slices.Contains(losers, node) && (now == nil || !now.Config.InSync(node)) {

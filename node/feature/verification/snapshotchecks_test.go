@@ -1,4 +1,4 @@
-package volumes
+package verification
 
 import (
 	"testing"
@@ -14,6 +14,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/core/lease"
 	"github.com/blockhouse-san/blockhouse/node/core/localnode/localnodetest"
 	"github.com/blockhouse-san/blockhouse/node/feature"
+	"github.com/blockhouse-san/blockhouse/node/feature/volumes"
 	"github.com/blockhouse-san/blockhouse/node/ipc"
 )
 
@@ -26,7 +27,7 @@ func TestVerifyWaitsForItsOwnSnapshotCheck(t *testing.T) {
 	localnodetest.Must(t, h.Raft, members.ReportFormat{Node: "n1", Format: machines.Format})
 	localnodetest.Must(t, h.Raft, settings.Activate{Format: machines.Format})
 	id := localnodetest.Volume(t, h.Raft, "n1")
-	m := &Admin{Deps: feature.Deps{Base: h.Base(), Table: lease.NewTable(detect.Default(2*time.Second), clock)}}
+	m := New(&volumes.Admin{Deps: feature.Deps{Base: h.Base(), Table: lease.NewTable(detect.Default(2*time.Second), clock)}})
 	localnodetest.Must(t, h.Raft, storage.SnapshotCreate{Request: "s", Name: "s", Volumes: []string{id}, Purpose: storage.ForUser})
 	localnodetest.Must(t, h.Raft, storage.SnapshotTaken{UUID: id, ID: m.Storage().Volumes[id].Snapshots[0].ID,
 		Cuts: map[string]storage.SnapshotCut{id: {Nodes: []string{"n1"}, Size: 1 << 20}}})
