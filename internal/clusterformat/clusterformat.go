@@ -49,6 +49,8 @@ const (
 	// Recovery lets volumes outlive their nodes and continue from spare copies, lets a full disk erase only its own
 	// replica of a deleted volume, and lets a replica prove that the cluster state has gone back in time.
 	Recovery = 5
+	// EvictionQuery lets a storage worker without a lease ask another one whether its own node is evicted.
+	EvictionQuery = 5
 	// LeaderDrainsLeaver leaves it to the leader to hand over the volumes of a node whose leave it has accepted.
 	LeaderDrainsLeaver = 5
 )

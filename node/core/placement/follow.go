@@ -17,6 +17,9 @@ const (
 	// that and moves the volume. The sessions of a host that boots or loses power do not all begin or end
 	// at the same moment.
 	CutOffAfter = 3 * time.Second
+	// carrierLossAfter replaces CutOffAfter for a link without carrier. When a switch fails, the nodes report
+	// that up to one interval of their checks apart.
+	carrierLossAfter = time.Second
 	// The pause between two moves that follow hosts doubles from firstFollowPause up to MaxFollowPause. It
 	// starts again when no host has been cut off for calmAfter.
 	firstFollowPause = 5 * time.Second
@@ -25,7 +28,7 @@ const (
 	MaxFollowPause = time.Minute
 )
 
-// hostOfVolume identifies a host that misses the primary of a volume.
+// hostOfVolume identifies a host that misses the primary of a volume. Without a host, it identifies that primary.
 type hostOfVolume struct{ uuid, primary, host string }
 
 // backoff spaces out the moves of one volume or group.
@@ -54,26 +57,42 @@ func (b *backoff) moved(now env.Boot) {
 	b.next = now.Add(b.pauses.Next())
 }
 
+// cutOffAfter returns how long the host must have missed a primary that has served for the given time. The probes
+// of a floating address have waited already, but just after a move they may still describe its former holder.
+func (h *host) cutOffAfter(primary string, served time.Duration) time.Duration {
+	switch {
+	case !h.address || served < Settle:
+		return CutOffAfter
+	case !h.reaches(primary):
+		return carrierLossAfter
+	}
+	return 0
+}
+
 // Observe sets the paths for the next call of Next, and measures for how long each host has missed its
 // primary. It returns the hosts that are cut off, by volume UUID.
 func (t *Planner) Observe(now env.Boot, p *Paths) map[string][]string {
 	since := map[hostOfVolume]env.Boot{}
+	age := func(key hostOfVolume) time.Duration {
+		began, known := t.missing[key]
+		if !known {
+			began = now
+		}
+		since[key] = began
+		return now.Sub(began)
+	}
 	t.paths, t.cutOff = p, map[string][]string{}
 	for _, v := range p.usedVolumes() {
 		if !p.served(v) {
 			continue
 		}
 		c := &v.Config
-		for _, name := range p.hostsWhere(v, func(h *host) bool { return h.uses && h.misses(c.Primary) }) {
-			key := hostOfVolume{c.UUID, c.Primary, name}
-			began, known := t.missing[key]
-			if !known {
-				began = now
-			}
-			since[key] = began
-			if now.Sub(began) >= CutOffAfter {
-				t.cutOff[c.UUID], t.Waits = append(t.cutOff[c.UUID], name), true
-			}
+		served := age(hostOfVolume{uuid: c.UUID, primary: c.Primary})
+		names := p.hostsWhere(v, func(h *host) bool {
+			return h.uses && h.misses(c.Primary) && age(hostOfVolume{c.UUID, c.Primary, h.name}) >= h.cutOffAfter(c.Primary, served)
+		})
+		if len(names) > 0 {
+			t.cutOff[c.UUID], t.Waits = names, true
 		}
 	}
 	t.missing = since

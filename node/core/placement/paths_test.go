@@ -223,6 +223,38 @@ func TestGroupLeavesASilentLink(t *testing.T) {
 	}
 }
 
+func TestGroupLeavesADeadLinkEarly(t *testing.T) {
+	t.Parallel()
+	const round = 500 * time.Millisecond
+	noCarrier := func(l map[string]lease.Seen) { unplug(l, "n1") }
+	silent := func(l map[string]lease.Seen) {
+		holder := l["n1"]
+		holder.Workers = map[string]api.Worker{"storage": {Portals: []api.Portal{{Address: floating, From: "takeover", State: "open"}}}}
+		l["n1"] = holder
+		reportLink(l, "n2", LinkReport{Probes: map[string]bool{floating: false}})
+		reportLink(l, "n3", LinkReport{Probes: map[string]bool{floating: false}})
+	}
+	for name, c := range map[string]struct {
+		fault        func(map[string]lease.Seen)
+		served, wait time.Duration
+	}{
+		"no carrier":      {noCarrier, Settle, carrierLossAfter},
+		"a silent link":   {silent, Settle, 0},
+		"outdated probes": {silent, round, CutOffAfter},
+	} {
+		w := newPlannerWorld()
+		bind(w.state, w.add("a", "n1", "n2"))
+		w.run(c.served)
+		w.fault = c.fault
+		if w.run(c.wait); len(w.log) > 0 {
+			t.Errorf("%s: did %v too early", name, w.log)
+		}
+		if w.run(round); !slices.Equal(w.log, []string{"a→n2"}) {
+			t.Errorf("%s: did %v after %v", name, w.log, c.wait+round)
+		}
+	}
+}
+
 func TestHostAddressIsRecordedOnce(t *testing.T) {
 	t.Parallel()
 	logins := []login{{floating: true, from: "192.0.2.7"}, {floating: true, from: "192.0.2.8"}}

@@ -38,8 +38,8 @@ type Planner struct {
 	began  env.Boot     // time of the first call of Next
 
 	paths    *Paths                    // as of the last call of Observe
-	missing  map[hostOfVolume]env.Boot // since when each host has had no path to the primary
-	cutOff   map[string][]string       // the hosts that have had none for CutOffAfter, by volume
+	missing  map[hostOfVolume]env.Boot // since when each primary has served, and each host has had no path to it
+	cutOff   map[string][]string       // the hosts that have had none for too long, by volume
 	backoffs map[string]*backoff       // by volume, or by the oldest volume of a group
 	moves    map[string]*groupMove     // by the first address of the group
 

@@ -99,8 +99,11 @@ func (w *worker) forwardToPrimary(ctx context.Context, volume string, ask []byte
 	return mesh.Ask(ctx, want.storage.Volumes[volume].Config.Primary, volume, ask)
 }
 
-// handleForwarded handles a reservation request that another node forwarded.
-func (w *worker) handleForwarded(ctx context.Context, _, volume string, ask []byte) ([]byte, error) {
+// handleForwarded handles a reservation request that another node forwarded, or its evictionQuery.
+func (w *worker) handleForwarded(ctx context.Context, node, volume string, ask []byte) ([]byte, error) {
+	if string(ask) == evictionQuery {
+		return w.answerEvictionQuery(node), nil
+	}
 	w.res.Lock()
 	r := w.res.list[volume]
 	w.res.Unlock()

@@ -475,7 +475,7 @@ func (w *worker) work(ctx context.Context, l *ipc.Server) error {
 		if want != nil {
 			w.reconcile(ctx, want, state)
 			w.excludeEvictedPrimaries(want, state == "serving")
-			if w.resignIfDeserted(state) {
+			if w.resignIfDeserted(ctx, want, state) {
 				timer.Reset(min(w.gate.Next(), desertionInterval))
 			}
 		}
