@@ -166,12 +166,16 @@ func Rivals(node string, seen map[string]Metadata) []string {
 // A data disk may have returned in a node with another name. If all replicas of that configuration were in sync,
 // such a node has one of them, so it takes the place of a member whose replica was not found.
 func newestConfig(seen map[string]Metadata) (newest *core.Config) {
-	nodes := slices.DeleteFunc(slices.Sorted(maps.Keys(seen)), func(n string) bool {
+	usable := slices.DeleteFunc(slices.Sorted(maps.Keys(seen)), func(n string) bool { return seen[n].Error != "" })
+	nodes := slices.DeleteFunc(slices.Clone(usable), func(n string) bool {
 		// A replica that still needed its rival has acknowledged no write since the fork, whatever its epoch.
-		return seen[n].Error != "" || slices.ContainsFunc(Rivals(n, seen), func(rival string) bool {
+		return slices.ContainsFunc(Rivals(n, seen), func(rival string) bool {
 			return seen[n].needs(rival) && !seen[rival].needs(n)
 		})
 	})
+	if len(nodes) == 0 { // the replicas of three or more branches can need each other in a circle
+		nodes = usable
+	}
 	for _, n := range nodes {
 		if c := seen[n].Config; newest == nil || c.Epoch > newest.Epoch {
 			newest = new(c.Clone())

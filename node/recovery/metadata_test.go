@@ -117,3 +117,14 @@ func TestMutation(t *testing.T) {
 		t.Fatalf("%s is off and nobody notices: %v\n%s", mutation.RestoredHearsCopies, err, out)
 	}
 }
+
+func TestRivalsThatNeedEachOtherInACircleWaitForAnOperator(t *testing.T) {
+	t.Parallel()
+	seen := map[string]Metadata{}
+	for node, needed := range map[string]string{"n1": "n2", "n2": "n3", "n3": "n1"} {
+		seen[node] = Metadata{Config: core.Config{Epoch: 3, Primary: node, ISR: []string{node, needed}}}
+	}
+	if v := Choose([]string{"n1", "n2", "n3"}, seen); v.Node != "" || !v.Forked || v.Best == "" {
+		t.Errorf("the verdict must offer a replica and leave the choice to an operator: %+v", v)
+	}
+}
