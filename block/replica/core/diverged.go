@@ -78,13 +78,13 @@ func (d *Durable) Diverged(node string, c *Config) bool {
 	return slices.ContainsFunc(c.Members(), func(peer string) bool {
 		o := c.Other(peer)
 		lost := o != nil && own != nil && o.Since <= own.Since
-		return peer != node && !lost && d.wroteWithout(node, peer)
+		return peer != node && !lost && d.WroteWithout(node, peer)
 	})
 }
 
-// wroteWithout reports whether the replica on node may have acknowledged a write that did not reach
+// WroteWithout reports whether the replica on node may have acknowledged a write that did not reach
 // peer. A write is acknowledged without a replica only after it has left the in-sync set (SAFETY §1.4).
-func (d *Durable) wroteWithout(node, peer string) bool {
+func (d *Durable) WroteWithout(node, peer string) bool {
 	if d.Config.InSync(peer) {
 		return false
 	}

@@ -466,6 +466,7 @@ func (m *Machine) volumeCAS(index uint64, c *VolumeCAS) (any, error) {
 	if why := m.checkCAS(v, cmp.Or(c.By, v.Config.Primary), &c.Config); why != "" {
 		return nil, &fsm.Error{Kind: fsm.KindRefused, Op: op, Object: v.Name, Why: why}
 	}
+	m.beginHistory(v)
 	v.changeTo(index, c.Request, c.Config)
 	if c.LostWrites {
 		v.WriteLoss = &WriteLoss{Epoch: v.Config.Epoch}

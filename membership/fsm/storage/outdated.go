@@ -32,7 +32,8 @@ func (c *RecordsOutdated) Validate() error {
 // IsBehind reports whether a replica has stored a configuration that this record has never had. A replica stores
 // only committed configurations.
 func (v *Volume) IsBehind(stored *replica.Config) bool {
-	return v.State == Ready && !v.Reaches() && (stored.Epoch > v.Config.Epoch || Forked(stored, &v.Config))
+	return v.State == Ready && !v.Reaches() &&
+		(stored.Epoch > v.Config.Epoch || Forked(stored, &v.Config) || v.contradictsHistory(stored))
 }
 
 // Forked reports whether two configurations of one lineage cannot both have been committed in one Raft log. Each

@@ -269,6 +269,7 @@ func (v *Volume) changeTo(index uint64, request string, c replica.Config) {
 	if c.Lineage != old.Lineage {
 		v.interruptLoad()
 	}
+	v.extendHistory(&old)
 	v.pruneAges(&old)
 	v.prunePartialRollbacks()
 	v.dropSnapshotsOfFormerMembers()
@@ -542,6 +543,7 @@ func (m *Machine) volumeForce(index uint64, c *VolumeForce) (any, error) {
 		forced.Lossless, forced.EarlierLoss = true, v.Forced.LastLoss()
 	}
 	v.Forced = forced
+	m.beginHistory(v)
 	v.changeTo(index, c.Request, n)
 	if c.Detach && v.Disk != nil {
 		m.detachHostsOf(index, v, func(DiskHost) bool { return true })

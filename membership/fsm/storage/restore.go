@@ -61,6 +61,7 @@ func (v *Volume) markUnproven() {
 	c := &v.Config
 	c.ISR, c.Others, c.Incarnation = c.Members(), nil, ""
 	v.PartialRollbacks = nil // the label of the chosen replica decides
+	v.History = nil          // the chosen replica may belong to another branch
 
 	// A replica that was still being created at the time of the backup may contain data by now.
 	v.State, v.Copies, v.Dropped = Ready, c.Members(), nil
@@ -98,7 +99,7 @@ func (m *Machine) RollBack(index uint64, raise func(epoch uint64) uint64) {
 }
 
 func (v *Volume) rollBack(index uint64, raise func(epoch uint64) uint64) {
-	v.Config.Epoch, v.Changed = raise(v.Config.Epoch), index
+	v.Config.Epoch, v.Changed, v.History = raise(v.Config.Epoch), index, nil
 	v.MaybeUndeleted = v.IsHidden()
 	v.interruptSnapshotWork()
 	v.interruptLoad()

@@ -49,7 +49,7 @@ func TestEveryFieldOfTheRecordIsASettingOrHasARule(t *testing.T) {
 		"comes from the replicas' metadata":                 {"Config", "Copies", "Ages"},
 		"is reported again by the replicas":                 {"Snapshots", "LastSnapshot", "Origin", "Filling"},
 		"describes work that a recovery ends":               {"State", "Dropped", "Replacing", "Stay", "Short", "Kept", "DeletedName", "WriteLoss"},
-		"describes the history of the record":               {"Created", "Changed", "Request", "LastCAS", "Forced", "RestoredFrom", "FormerName"},
+		"describes the history of the record":               {"Created", "Changed", "Request", "LastCAS", "Forced", "History", "RestoredFrom", "FormerName"},
 		"is set by a recovery":                              {"MaybeUndeleted"},
 		"belongs to a volume without replicas":              {"LV"},
 	}

@@ -158,6 +158,10 @@ type Volume struct {
 
 	// WriteLoss is set while a new primary must report lost writes. Since FormatWithWriteLoss.
 	WriteLoss *WriteLoss `json:"write_loss,omitempty"`
+
+	// History holds checksums of the configurations of the last epochs, and ends with that of Config. It is empty
+	// before clusterformat.Recovery, and from a rollback until the next promotion.
+	History []uint32 `json:"history,omitempty"`
 }
 
 // Clone returns a deep copy.
@@ -166,7 +170,7 @@ func (v *Volume) Clone() Volume {
 	c.Config = v.Config.Clone()
 	c.Copies, c.Dropped, c.Replacing = slices.Clone(v.Copies), maps.Clone(v.Dropped), maps.Clone(v.Replacing)
 	c.Ages, c.Labels = maps.Clone(v.Ages), maps.Clone(v.Labels)
-	c.PartialRollbacks = maps.Clone(v.PartialRollbacks)
+	c.PartialRollbacks, c.History = maps.Clone(v.PartialRollbacks), slices.Clone(v.History)
 	c.Disk, c.Snapshots = v.Disk.clone(), cloneSnapshots(v.Snapshots)
 	if v.Kept != nil {
 		k := *v.Kept

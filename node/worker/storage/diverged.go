@@ -22,6 +22,7 @@ const (
 	lostPromotion    = "a forced promotion"
 	lostDispute      = "a choice between differing replicas"
 	lostHistory      = "a forced quorum or a tiebreak"
+	lostBranch       = "a rollback of the cluster state"
 	removedWithKept  = "the removal of a replica with the other version of disputed blocks"
 )
 
@@ -44,12 +45,12 @@ func (w *worker) divergence(rec *fsmstorage.Volume, node string) (string, error)
 		return w.divergenceWithoutMetadata(rec, node), nil
 	case err != nil:
 		return "", err
-	case known.Config.Lineage == c.Lineage:
-		// A forced quorum begins no lineage for a volume whose record has a single replica.
-		mark, err := os.Stat(files.discardedMarkPath(c.UUID))
-		if err != nil || mark.Size() == 0 || rec.Dropped[node] != 0 {
-			return "", nil //nolint:nilerr // the replica has no mark
-		}
+	}
+	// A forced quorum begins no lineage for a volume whose record has a single replica.
+	mark, err := os.Stat(files.discardedMarkPath(c.UUID))
+	overruled := known.Config.Lineage != c.Lineage || err == nil && mark.Size() > 0 && rec.Dropped[node] == 0
+	if !overruled && !rec.MayLackWritesOf(node, &known) {
+		return "", nil
 	}
 	if f, err := meta.Open(files.replicaPath(c.UUID), c.UUID); err == nil { // without dirty maps, all peers count as behind
 		known = f.Durable()
@@ -57,13 +58,15 @@ func (w *worker) divergence(rec *fsmstorage.Volume, node string) (string, error)
 			return "", err
 		}
 	}
-	switch {
-	case !known.Diverged(node, c):
-		return "", nil
-	case c.RolledBack() || known.Config.Lineage == c.Lineage:
+	switch diverged := overruled && known.Diverged(node, c); {
+	case diverged && (c.RolledBack() || known.Config.Lineage == c.Lineage):
 		return lostForcedQuorum, nil
+	case diverged:
+		return lostPromotion, nil
+	case rec.MayLackWritesOf(node, &known):
+		return lostBranch, nil
 	}
-	return lostPromotion, nil
+	return "", nil
 }
 
 // hasLastSnapshotCopy reports whether the closed replica on node may have a snapshot that no other

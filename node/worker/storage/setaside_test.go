@@ -165,3 +165,12 @@ func canceled(t *testing.T) context.Context {
 	cancel()
 	return ctx
 }
+
+func TestAReplicaOfAnotherBranchIsSetAside(t *testing.T) {
+	w, v := losingReplica(t)
+	v.Config.Lineage, v.History = "l1", []uint32{1}
+	if err := w.keepBeforeOpen(v, "n1"); err != nil {
+		t.Fatal(err)
+	}
+	expectAdoptable(t, w)
+}
