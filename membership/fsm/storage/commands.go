@@ -378,7 +378,7 @@ func (*Machine) Kinds() []fsm.Kind {
 		{Number: kindReplicaRemove, Name: "replica-remove", Since: 1, MaxVersion: 2,
 			Later: []uint32{formatWithRemovalEpoch}, New: func() any { return new(ReplicaRemove) }},
 		row(kindReplicaErased, "replica-erased", func() any { return new(ReplicaErased) }),
-		{Number: kindVolumeForce, Name: "volume-force", Since: 1, MaxVersion: 2, Later: []uint32{FormatWithUses},
+		{Number: kindVolumeForce, Name: "volume-force", Since: 1, MaxVersion: 3, Later: []uint32{FormatWithUses, clusterformat.Recovery},
 			New: func() any { return new(VolumeForce) }},
 		row(kindWorkerSet, "worker-set", func() any { return new(WorkerSet) }),
 		{Number: kindVolumeAges, Name: "volume-ages",

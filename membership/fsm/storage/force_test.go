@@ -72,3 +72,14 @@ func TestNoHostContinuesAfterARollback(t *testing.T) {
 		}
 	}
 }
+
+func TestAnOverruledReplicaCanBePromotedIfItIsComplete(t *testing.T) {
+	t.Parallel()
+	l := newLab(t)
+	l.force(VolumeForce{Node: "n2"})
+	c := VolumeForce{UUID: volID, Epoch: l.vol().Config.Epoch, Node: "n1"}
+	if l.CheckForce(&c) == nil {
+		t.Error("a replica that is recorded as new is accepted without evidence")
+	}
+	l.force(VolumeForce{Node: "n1", Complete: true})
+}

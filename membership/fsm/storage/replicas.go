@@ -100,6 +100,9 @@ type VolumeForce struct {
 	Lossless bool `json:"lossless,omitempty"`
 	// Detach takes the disk from its hosts, so that none continues with its cached data. Since FormatWithUses.
 	Detach bool `json:"detach,omitempty"`
+	// Complete states that the replica's metadata lists it as in sync. The replica may then be promoted although
+	// the record lists it as new, as it does after an earlier promotion. Since clusterformat.Recovery.
+	Complete bool `json:"complete,omitempty"`
 }
 
 // WorkerSet records which storage worker process is running on a node, and that every other worker
@@ -126,6 +129,9 @@ func (VolumeResize) FSMKind() (fsm.ID, uint16, uint32)  { return fsm.Storage, ki
 func (ReplicaAdd) FSMKind() (fsm.ID, uint16, uint32)    { return fsm.Storage, kindReplicaAdd, 1 }
 func (ReplicaErased) FSMKind() (fsm.ID, uint16, uint32) { return fsm.Storage, kindReplicaErased, 1 }
 func (c VolumeForce) FSMKind() (fsm.ID, uint16, uint32) {
+	if c.Complete {
+		return fsm.Storage, kindVolumeForce, 3
+	}
 	if c.IfUnused || c.Lossless || c.Detach {
 		return fsm.Storage, kindVolumeForce, 2
 	}
@@ -491,7 +497,7 @@ func (m *Machine) CheckForce(c *VolumeForce) error {
 	case !slices.Contains(v.Config.Members(), c.Node):
 		return &fsm.Error{Kind: fsm.KindNotFound, Op: op, Object: v.Name,
 			Why: c.Node + " has no replica of the volume", Next: "run " + advice.Run("volume status %s", v.Name)}
-	case !v.Made(c.Node) || v.Config.Other(c.Node) != nil && v.Config.Other(c.Node).State == core.NewCopy:
+	case !v.Made(c.Node) || !c.Complete && v.Config.Other(c.Node) != nil && v.Config.Other(c.Node).State == core.NewCopy:
 		return &fsm.Error{Kind: fsm.KindRefused, Op: op, Object: v.Name,
 			Why: "the replica on " + c.Node + " never completed its initial sync"}
 	case !m.members.IsStorage(c.Node):
