@@ -38,6 +38,7 @@ func (m *Recovery) volumeForce(ctx context.Context, who api.Principal, v *storag
 	case q.Reason == "":
 		q.Reason = "no other replica will return"
 	}
+	overruled := m.isOverruled(ctx, v, q.Node)
 	asSeen := q.Epoch == 0 || q.Epoch == v.Config.Epoch // otherwise VolumeForce below refuses the request
 	var approved *storage.Volume                        // the record that has passed the checks
 	if asSeen {
@@ -53,7 +54,7 @@ func (m *Recovery) volumeForce(ctx context.Context, who api.Principal, v *storag
 		if err := m.awaitReplicaReport(ctx, v, q.Node); err != nil {
 			return api.Done{}, err
 		}
-		if spare := m.setAsideInsteadOf(ctx, v, q.Node); spare != "" {
+		if spare := m.setAsideInsteadOf(ctx, v, q.Node); spare != "" && !overruled {
 			return m.exchange(ctx, who, api.Named[api.VolumeRecover]{Name: v.Name, Body: api.VolumeRecover{From: spare, Force: q.Force}})
 		}
 		giveUp := strings.FieldsFunc(q.GiveUp, func(c rune) bool { return c == ',' || c == ' ' })
@@ -77,7 +78,7 @@ func (m *Recovery) volumeForce(ctx context.Context, who api.Principal, v *storag
 		approved = nv
 	}
 	// The lineage describes the replica as it is before its isolation, which lets it begin a new epoch.
-	c := storage.VolumeForce{Request: uuid.NewString(), UUID: v.Config.UUID, Epoch: q.Epoch, Node: q.Node,
+	c := storage.VolumeForce{Request: uuid.NewString(), UUID: v.Config.UUID, Epoch: q.Epoch, Node: q.Node, Complete: overruled,
 		Lineage: m.forcedLineage(ctx, v, q.Node, false), Operator: q.Operator, Reason: q.Reason, Now: m.Clock.Wall()}
 	res, err := m.promote(ctx, approved, &c, q.Force)
 	if err != nil {

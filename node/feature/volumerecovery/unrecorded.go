@@ -9,6 +9,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/block/replica/core"
 	"github.com/blockhouse-san/blockhouse/internal/advice"
+	"github.com/blockhouse-san/blockhouse/internal/clusterformat"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
 	"github.com/blockhouse-san/blockhouse/node/core/localnode"
@@ -45,6 +46,17 @@ func (m *Recovery) queryReplicas(ctx context.Context,
 		}
 	}
 	return out, silent
+}
+
+// isOverruled reports whether the replica on node is complete and may be promoted, although the record lists it as new.
+func (m *Recovery) isOverruled(ctx context.Context, v *storage.Volume, node string) bool {
+	if v.Config.Other(node) == nil || m.Format() < clusterformat.Recovery {
+		return false
+	}
+	ctx, cancel := context.WithTimeout(ctx, 2*m.Config.Times().TTL)
+	defer cancel()
+	seen, _ := m.ReplicasOn(ctx, node, map[string]bool{v.Config.UUID: v.Store == ""}) // without a response, the record decides
+	return seen[v.Config.UUID].Overruled(node, &v.Config)
 }
 
 // recordReplicas makes nodes the members of a volume that no node serves, and returns the new
