@@ -13,6 +13,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/block/replica/core"
 	"github.com/blockhouse-san/blockhouse/block/replica/meta"
+	"github.com/blockhouse-san/blockhouse/internal/clusterformat"
 	"github.com/blockhouse-san/blockhouse/internal/durable"
 	fsmstorage "github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/ipc"
@@ -70,6 +71,8 @@ func (w *worker) invalidateReplica(v *fsmstorage.Volume, node string, pins fsmst
 	switch {
 	case v.Unproven():
 		return nil // the replicas' metadata decides which one is authoritative
+	case known.Epoch > v.Config.Epoch && v.Shown(node) && w.reps.format.Load() >= clusterformat.Recovery:
+		return nil // a rollback raises the epochs, so this replica proves that the state has gone back in time since
 	case compared && (v.Config.InSync(node) && known.InSync(node) || v.Config.CompletedIn(&known, node)):
 		return nil // the metadata shows that this replica is complete, and it may be the only one
 	case v.Config.InSync(node) && compared:
@@ -96,6 +99,8 @@ func (w *worker) invalidateReplica(v *fsmstorage.Volume, node string, pins fsmst
 			return nil // the full comparison keeps the snapshots, and force-promote may need the data
 		}
 		return w.setAside(v, node, lostHistory)
+	case known.InSync(node) && known.Lineage != v.Config.Lineage && known.Epoch < v.Config.Epoch && !v.Config.InSync(node):
+		return nil // the new lineage causes a full comparison, and force-promote may need the metadata
 	}
 	w.markExamined(v)
 	err = os.Remove(w.files().replicaPath(v.Config.UUID))

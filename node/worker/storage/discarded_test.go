@@ -12,6 +12,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/block/replica/core"
 	"github.com/blockhouse-san/blockhouse/block/replica/meta"
 	"github.com/blockhouse-san/blockhouse/config"
+	"github.com/blockhouse-san/blockhouse/internal/clusterformat"
 	"github.com/blockhouse-san/blockhouse/internal/env"
 	fsmstorage "github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/ipc"
@@ -138,7 +139,7 @@ func TestDivergedReplicasLoseTheirLineage(t *testing.T) {
 }
 
 // After a forced quorum, a replica keeps its metadata only if the metadata proves that the replica
-// is complete.
+// was complete, or that the cluster state is outdated.
 func TestMetadataAfterAForcedQuorum(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
@@ -150,8 +151,9 @@ func TestMetadataAfterAForcedQuorum(t *testing.T) {
 		{"in sync in both histories", true, true, 9, true},
 		{"half resynchronized in the discarded history", true, false, 9, false},
 		{"completed in the discarded history", false, true, 9, true},
-		{"stale in both histories", false, true, 4, false},
+		{"stale in both histories", false, true, 4, true},
 		{"never completed", false, false, 9, false},
+		{"ahead of a state that was restored from images", false, false, 101, true},
 	} {
 		config := func(inSync bool, epoch uint64, lineage string) replica.Config {
 			x := record(theID, fsmstorage.Ready, 1<<20).Config
@@ -162,6 +164,7 @@ func TestMetadataAfterAForcedQuorum(t *testing.T) {
 			return x
 		}
 		w := testWorker(t)
+		w.reps.format.Store(clusterformat.Recovery)
 		f, err := meta.Create(w.files().replicaPath(theID), theID)
 		if err != nil {
 			t.Fatal(err)

@@ -55,12 +55,12 @@ func TestLastCopyOfASnapshotIsKept(t *testing.T) {
 		{name: "removed but pinned", label: ready, recorded: removed, pinned: true, keepsMetadata: true},
 		{name: "on the loser of a tiebreak", label: ready, recorded: on("n1"), tiebreak: true, isSetAside: true},
 		{name: "on a replaced replica", label: ready, replaced: true, isSetAside: true},
-		{name: "the winner has it", label: ready, recorded: on("n1", "n2")},
+		{name: "the winner has it", label: ready, recorded: on("n1", "n2"), keepsMetadata: true},
 		{name: "the winner of a tiebreak has it", label: ready, recorded: on("n1", "n2"), tiebreak: true},
 		{name: "the winner of a replaced replica has it", label: ready, recorded: on("n2"), replaced: true},
-		{name: "removed in the discarded history", label: with(func(s *snapshot) { s.Removed = true })},
-		{name: "removed since", label: ready, recorded: removed},
-		{name: "internal", label: with(func(s *snapshot) { s.Purpose = fsmstorage.ForSync })},
+		{name: "removed in the discarded history", label: with(func(s *snapshot) { s.Removed = true }), keepsMetadata: true},
+		{name: "removed since", label: ready, recorded: removed, keepsMetadata: true},
+		{name: "internal", label: with(func(s *snapshot) { s.Purpose = fsmstorage.ForSync }), keepsMetadata: true},
 	} {
 		w, v := undivergedReplica(t, c.label)
 		v.Snapshots = c.recorded
