@@ -163,6 +163,9 @@ const (
 	// ReplicaBeginsLineage makes the first primary after a forced quorum compare every other
 	// replica in full (SAFETY §1.35).
 	ReplicaBeginsLineage Rule = "replica-begins-lineage"
+	// ReplicaChecksHistory keeps a replica whose stored configuration the record has never had, even
+	// if the record has reached a later epoch (SAFETY §1.48).
+	ReplicaChecksHistory Rule = "replica-checks-history"
 	// RotationKeepsReplicas prevents a key rotation from leaving out every in-sync replica of a
 	// volume (SAFETY §1.34).
 	RotationKeepsReplicas Rule = "rotation-keeps-replicas"

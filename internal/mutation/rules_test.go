@@ -58,7 +58,6 @@ var elsewhere = map[string]string{
 	"MethodsBelongToMachine": "../../test/recovery/rules_test.go",
 	"CloneGetsNoLease":       "../../test/recovery/rules_test.go",
 	"RotationKeepsReplicas":  "../../test/recovery/rules_test.go",
-	"ReplicaBeginsLineage":   "../../test/recovery/rules_test.go",
 	"HistoriesNeedTrust":     "../../node/feature/quorum/contacts_test.go",
 	"RollbackForgetsArbiter": "../../node/core/voters/rollback_test.go",
 	"RacePrefersCurrentData": "../../fence/race/delay_test.go",

@@ -8,6 +8,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/block/replica"
 	"github.com/blockhouse-san/blockhouse/block/replica/core"
 	"github.com/blockhouse-san/blockhouse/internal/clusterformat"
+	"github.com/blockhouse-san/blockhouse/internal/mutation"
 )
 
 // A cluster state that was restored from images uses epochs a second time, so an epoch does not show to which branch
@@ -48,7 +49,7 @@ func (v *Volume) extendHistory(old *replica.Config) {
 
 // isUnknown reports whether the volume has a history, and that history does not list the configuration c.
 func (v *Volume) isUnknown(c *replica.Config) bool {
-	return len(v.History) > 0 && !slices.Contains(v.History, configSum(c))
+	return len(v.History) > 0 && !slices.Contains(v.History, configSum(c)) && !mutation.Off(mutation.ReplicaChecksHistory)
 }
 
 // contradictsHistory reports whether the record had another configuration in the epoch and the lineage of c.

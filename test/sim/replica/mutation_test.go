@@ -2,6 +2,7 @@ package replica
 
 import (
 	"fmt"
+	"os"
 	"strconv"
 	"testing"
 
@@ -56,6 +57,8 @@ var mutations = []struct {
 	{off: mutation.ReplicaFlushesLater, with: "commits"},
 	{off: mutation.ReplicaTracksCaches, with: "commits"},
 	{off: mutation.ReplicaConfirmsFlushes, from: 2, with: "commits"},
+	{off: mutation.ReplicaChecksHistory, from: 165, with: "recoveries"},
+	{off: mutation.ReplicaBeginsLineage, from: 13, with: "recoveries"},
 	{off: mutation.SnapshotIsOrdered, snapshots: true},
 	{off: mutation.SnapshotOnlyInSync, from: 42, snapshots: true},
 	{off: mutation.SnapshotNeedsOwnData, from: 20, snapshots: true},
@@ -83,8 +86,12 @@ func TestMutations(t *testing.T) {
 func TestOneMutation(t *testing.T) {
 	testproc.MutationChild(t)
 	from := testproc.Number(t, "SIM_FROM", 0)
+	run := func(seed uint64) Result { return Run(Shape(seed)) }
+	if os.Getenv("SIM_WITH") == "recoveries" {
+		run = func(seed uint64) Result { return RunRecoveries(seed, false) }
+	}
 	for s := from; s < from+testproc.Number(t, "SIM_TRIES", 400); s++ {
-		if r := Run(Shape(uint64(s))); r.Broken != "" {
+		if r := run(uint64(s)); r.Broken != "" {
 			fmt.Println("MISSED " + strconv.Itoa(s) + " " + r.Broken)
 			return
 		}
