@@ -202,3 +202,16 @@ func TestForcePromoteWithoutMetadata(t *testing.T) {
 		t.Error("the volume is empty")
 	}
 }
+
+// A secondary may learn that the record is unproven before its primary does.
+func TestTheOldPrimaryDoesNotProveAnUnprovenReplica(t *testing.T) {
+	l := newLab(t, core.ExtentSize, core.Options{}, "a", "b")
+	l.write(0, 1)
+	b := l.node("b")
+	l.apart = b
+	b.m.Recall(map[string]uint64{"b": core.Unproven(1000)}, l.now)
+	l.pass(time.Second)
+	if !b.m.State().Blank {
+		t.Error("a beacon has made the replica eligible to take over")
+	}
+}

@@ -266,7 +266,8 @@ func (m *Member) handleCommit(msg *Message) {
 // This must be durable before the record lists the replica as in sync, because it may be the only
 // replica from then on.
 func (m *Member) markComplete(then func(Result)) {
-	if !m.health.suspect && !m.health.blank || m.health.failure != "" {
+	// A primary that has not seen the unproven record yet cannot vouch for this replica (SAFETY §6.26).
+	if !m.health.suspect && !m.health.blank || m.health.failure != "" || IsUnproven(m.ages.inRecord[m.opts.Node]) {
 		then(Result{})
 		return
 	}
