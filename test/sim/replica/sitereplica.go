@@ -36,6 +36,11 @@ func (r *openReplica) later(d time.Duration, f func(now env.Boot)) {
 
 func (r *openReplica) pump() {
 	s, ready := r.w.s, r.Ready()
+	if ready.Reset && r.Role() == core.Serving {
+		rec := s.record()
+		s.check("no replica begins to serve an unproven volume", !rec.Unproven() || r.State().Epoch != rec.Config.Epoch,
+			"%s serves %s", r.w.name, describe(&rec.Config))
+	}
 	for _, node := range ready.Drop {
 		if p := r.peer(node); p != nil {
 			r.hangUp(p)
