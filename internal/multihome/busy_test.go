@@ -21,7 +21,7 @@ func TestParseInterfaceCounters(t *testing.T) {
 }
 
 // TestWhenABusyLinkFails plays rounds of probes. In '.' the first link answers, in 'x' it does not, and in 'r' only
-// an extra probe returns.
+// an extra probe returns. In 'p' the process is paused.
 func TestWhenABusyLinkFails(t *testing.T) {
 	lossy := ""
 	for range lateProbes + 1 {
@@ -35,6 +35,8 @@ func TestWhenABusyLinkFails(t *testing.T) {
 		{"..xxx..xxx..", true, false},
 		{"..xxrxxrxr..", true, false},
 		{"..xxxx", true, true},
+		{"..xpppxr..", true, false},
+		{"..xpppxxx", true, true},
 		{lossy, true, true},
 	} {
 		n := &Network{cfg: Config{Log: zap.NewNop()}, interval: 100 * time.Millisecond}
@@ -57,7 +59,9 @@ func TestWhenABusyLinkFails(t *testing.T) {
 			case '.':
 				r.recordAnswer(first, now, now)
 			case 'r':
-				first.progress = now
+				first.progress, first.rechecked = now, 0
+			case 'p':
+				continue
 			}
 			r.recordAnswer(second, now, now)
 		}

@@ -102,7 +102,7 @@ func (r *route) recheck(l *link, addr string) {
 	if exchangeProbe(c, make([]byte, maxProbe), timeout) == nil {
 		r.n.mu.Lock()
 		defer r.n.mu.Unlock()
-		l.progress = time.Now()
+		l.progress, l.rechecked = time.Now(), 0
 	}
 }
 

@@ -64,9 +64,10 @@ type link struct {
 	kick chan time.Time     // requests a probe for the round that began at that time
 	stop context.CancelFunc // stops the prober; nil if there is none
 
-	progress time.Time // when the last extra probe returned
-	isLate   bool      // another link has overtaken the outstanding probe
-	late     uint64    // the late ones among the last probes, with the latest in bit 0
+	progress  time.Time // when the last extra probe returned
+	rechecked int       // the rounds with extra probes since any probe has returned
+	isLate    bool      // another link has overtaken the outstanding probe
+	late      uint64    // the late ones among the last probes, with the latest in bit 0
 
 	waiting  time.Time   // round of the oldest probe that has not returned, or zero
 	working  time.Time   // since when the probe connection has worked, or zero
@@ -135,7 +136,7 @@ func (r *route) probe(now time.Time) {
 // recordAnswer records that l has returned the probe of a round, and moves the connections if
 // another link is now the best.
 func (r *route) recordAnswer(l *link, round, now time.Time) {
-	l.waiting, l.dead, l.answered = time.Time{}, time.Time{}, round
+	l.waiting, l.dead, l.answered, l.rechecked = time.Time{}, time.Time{}, round, 0
 	l.late <<= 1
 	if l.isLate {
 		l.late, l.isLate = l.late|1, false
@@ -150,6 +151,7 @@ func (r *route) recordAnswer(l *link, round, now time.Time) {
 		other.isLate = true
 		if r.mayBeCongested(other, round, now) {
 			addr := other.addr
+			other.rechecked++
 			for range rechecks {
 				r.n.wg.Go(func() { r.recheck(other, addr) })
 			}
@@ -171,6 +173,7 @@ func (r *route) recordAnswer(l *link, round, now time.Time) {
 // mayBeCongested reports whether bulk data explains why the probe of a link is late in a round.
 func (r *route) mayBeCongested(l *link, round, now time.Time) bool {
 	stalled := min(round.Sub(l.waiting), round.Sub(l.progress)) > stallIntervals*r.n.interval-r.n.interval/2
+	stalled = stalled && l.rechecked >= stallIntervals-1 // a process that was not scheduled has sent no extra probes
 	return !stalled && bits.OnesCount64(l.late) < lateProbes && r.n.ctx.Err() == nil && r.n.busy(r.node, now)
 }
 
