@@ -6,6 +6,8 @@ import (
 	"strings"
 	"sync"
 	"time"
+
+	"github.com/vishvananda/netlink"
 )
 
 // A switch drops packets when a link is saturated, so a late probe proves little while either machine moves bulk data.
@@ -18,6 +20,8 @@ const (
 	busySample = 50 * time.Millisecond
 	// busyMemory bridges the pauses of a transfer.
 	busyMemory = 3 * time.Second
+	// guestListAge is how long the list of the guests' ports is used.
+	guestListAge = 10 * time.Second
 )
 
 // trafficMeter tells whether this machine is busy. It is safe for concurrent use.
@@ -44,17 +48,35 @@ func (m *trafficMeter) busy(now time.Time) bool {
 // interfaceTraffic returns a function for trafficMeter.total that reads the kernel's counters.
 func interfaceTraffic() func() uint64 {
 	var before map[string]uint64
+	var guests map[string]bool
+	var listed time.Time
 	return func() (most uint64) {
+		if time.Since(listed) > guestListAge {
+			links, _ := netlink.LinkList() // without the list, every interface counts
+			guests, listed = guestPorts(links), time.Now()
+		}
 		table, _ := os.ReadFile("/proc/self/net/dev") // without the counters, the machine is never busy
 		now := parseInterfaceCounters(string(table))
 		for name, n := range now {
-			if old, known := before[name]; known && n > old {
+			if old, known := before[name]; known && n > old && !guests[name] {
 				most = max(most, n-old)
 			}
 		}
 		before = now
 		return most
 	}
+}
+
+// guestPorts returns the names of the bridge ports of virtual machines and containers. Their traffic loads a network
+// only if it also passes another interface.
+func guestPorts(links []netlink.Link) map[string]bool {
+	names := map[string]bool{}
+	for _, l := range links {
+		if kind := l.Type(); l.Attrs().MasterIndex != 0 && (kind == "tuntap" || kind == "veth") {
+			names[l.Attrs().Name] = true
+		}
+	}
+	return names
 }
 
 // parseInterfaceCounters returns the bytes that each interface other than the loopback has received and sent.

@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/vishvananda/netlink"
 	"go.uber.org/zap"
 )
 
@@ -16,6 +17,15 @@ func TestParseInterfaceCounters(t *testing.T) {
   eth0:1000 1 0 0 0 0 0 0 20 1 0 0 0 0 0 0
 `
 	if got := parseInterfaceCounters(table); !maps.Equal(got, map[string]uint64{"eth0": 1020}) {
+		t.Errorf("got %v", got)
+	}
+}
+
+func TestOnlyVirtualBridgePortsBelongToGuests(t *testing.T) {
+	port := func(name string) netlink.LinkAttrs { return netlink.LinkAttrs{Name: name, MasterIndex: 7} }
+	got := guestPorts([]netlink.Link{&netlink.Device{LinkAttrs: port("eno1")}, &netlink.Tuntap{LinkAttrs: port("tap0")},
+		&netlink.Veth{LinkAttrs: port("veth0")}, &netlink.Veth{LinkAttrs: netlink.LinkAttrs{Name: "eth0"}}})
+	if !maps.Equal(got, map[string]bool{"tap0": true, "veth0": true}) {
 		t.Errorf("got %v", got)
 	}
 }

@@ -32,6 +32,33 @@ func TestAGuestProvesNoLink(t *testing.T) {
 	}
 }
 
+// The holder's link forwards nothing, and a guest with its own address behind the bridge still has a session.
+func TestTwoNodesThatReachHostsOutweighASession(t *testing.T) {
+	t.Parallel()
+	for witnesses, want := range []string{"n1", "n1", "n2"} {
+		w := newPlannerWorld()
+		a := w.add("a", "n1", "n2")
+		bind(w.state, a)
+		w.sessions["n1"] = []api.Session{
+			{Target: "iqn.t", Initiator: "inner", LUNs: []int{1}, Local: floating + ":3260", Address: "192.0.2.77:50000"}}
+		w.fault = func(l map[string]lease.Seen) {
+			holder := l["n1"]
+			holder.Workers = map[string]api.Worker{"storage": {Portals: []api.Portal{{Address: floating, From: "takeover", State: "open"}}}}
+			l["n1"] = holder
+			for i, node := range []string{"n2", "n3"} {
+				r := LinkReport{Probes: map[string]bool{floating: false}}
+				if i < witnesses {
+					r.ReachesHosts = []string{floating}
+				}
+				reportLink(l, node, r)
+			}
+		}
+		if w.run(time.Minute); a.Config.Primary != want {
+			t.Errorf("with %d nodes that reach a host: did %v", witnesses, w.log)
+		}
+	}
+}
+
 func TestAGuestKeepsNoVolumeFromOtherMachines(t *testing.T) {
 	t.Parallel()
 	for from, want := range map[string]string{"192.0.2.9": "n2", "192.0.2.2": "n1"} { // the latter is another guest

@@ -56,19 +56,18 @@ func (p *Paths) addressHosts(addresses []string) (out []host) {
 
 // silentLinks returns those of the linked nodes whose link for an address seems to forward nothing. If
 // probes fail, the holder of the address is to blame, unless another node or a host still reaches it.
-// The probes of one node count only if that node reaches a host, because its own link may be the silent one.
+// The probes of one node count only if that node reaches a host, because its own link may be the silent one. Two such
+// nodes outweigh a session, which may come from a guest with its own address behind the holder's bridge.
 func (p *Paths) silentLinks(ip string, linked []string, reports map[string]LinkReport) []string {
 	var holders, unanswered []string
-	reached := false
+	reached, hasSession := false, false
 	for _, node := range linked {
 		l := p.view.Leases[node]
 		answered, probed := reports[node].Probes[ip]
 		switch {
-		case slices.ContainsFunc(l.Workers["storage"].Portals, func(x api.Portal) bool {
-			return x.From == "takeover" && x.Address == ip && x.State == "open"
-		}):
+		case HoldsAddress(l, ip):
 			holders = append(holders, node)
-			reached = reached || slices.ContainsFunc(l.Sessions, func(s api.Session) bool {
+			hasSession = hasSession || slices.ContainsFunc(l.Sessions, func(s api.Session) bool {
 				return ipOf(s.Local) == ip && !p.isLocal(node, &s)
 			})
 		case answered:
@@ -77,15 +76,23 @@ func (p *Paths) silentLinks(ip string, linked []string, reports map[string]LinkR
 			unanswered = append(unanswered, node)
 		}
 	}
+	witnesses := slices.DeleteFunc(slices.Clone(unanswered), func(node string) bool { return !slices.Contains(reports[node].ReachesHosts, ip) })
 	switch {
 	case len(holders) == 0 || len(unanswered) == 0:
 		return nil
-	case reached:
+	case reached || hasSession && len(witnesses) < 2:
 		return unanswered
-	case len(unanswered) == 1 && !slices.Contains(reports[unanswered[0]].ReachesHosts, ip):
+	case len(unanswered) == 1 && len(witnesses) == 0:
 		return nil
 	}
 	return holders
+}
+
+// HoldsAddress reports whether a node has reported that it holds a floating address.
+func HoldsAddress(l lease.Seen, ip string) bool {
+	return slices.ContainsFunc(l.Workers["storage"].Portals, func(x api.Portal) bool {
+		return x.From == "takeover" && x.Address == ip && x.State == "open"
+	})
 }
 
 // ipOf returns the IP address of one end of a session, or "" if the endpoint is invalid.

@@ -21,7 +21,7 @@ import (
 
 // FencesPrograms returns the set of nodes whose fence must also cover the initiators outside their kernel. Such a
 // node runs a service that may start any program, or has a program that relies on a cluster lock or a claim. Elsewhere,
-// those initiators are guests, on whose fence nothing depends.
+// those initiators are guests, which must be able to log in from another node after a fence (SAFETY §3.25).
 func FencesPrograms(v machines.View) map[string]bool {
 	nodes, locks := map[string]bool{}, v.Locks.State()
 	for _, x := range v.Services.State().Services {
@@ -30,7 +30,7 @@ func FencesPrograms(v machines.View) map[string]bool {
 		}
 	}
 	for name, space := range locks.Spaces {
-		if own, isOwn := lockspace.OwnName(name); isOwn && !strings.HasPrefix(own, lockd.Space("")) {
+		if IsSpaceOfPrograms(name) {
 			for _, node := range space.Members() {
 				nodes[node] = true
 			}
@@ -40,6 +40,12 @@ func FencesPrograms(v machines.View) map[string]bool {
 		nodes[c.Node] = nodes[c.Node] || c.Kind == lockspace.Tool
 	}
 	return nodes
+}
+
+// IsSpaceOfPrograms reports whether a lockspace serves programs, and neither the kernel nor LVM.
+func IsSpaceOfPrograms(name string) bool {
+	own, isOwn := lockspace.OwnName(name)
+	return isOwn && !strings.HasPrefix(own, lockd.Space(""))
 }
 
 // UnknownInitiators returns, by node, the initiator names of the sessions from the node's addresses

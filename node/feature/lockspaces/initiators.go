@@ -12,18 +12,23 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
+	"github.com/blockhouse-san/blockhouse/node/core/status"
 	"github.com/blockhouse-san/blockhouse/node/ipc"
 )
 
 // recordInitiators records the initiator names under which a node reaches this cluster's targets,
-// so that its fence revokes them.
-func (lo *lockspaces) recordInitiators(ctx context.Context, node string, b ipc.LockspaceRequest) (uint64, error) {
+// so that its fence revokes them. joining is set if a program on the node is about to rely on a cluster lock.
+func (lo *lockspaces) recordInitiators(ctx context.Context, node string, b ipc.LockspaceRequest, joining bool) (uint64, error) {
 	if err := lo.checkActive(node, b.Incarnation); err != nil {
 		return 0, err
 	}
+	lo.initiators.Store(node, b)
 	var all *members.State
 	var st *storage.State
-	lo.Cluster().Read(func(v machines.View) { all, st = v.Members.State(), v.Storage.Shared() })
+	var withPrograms bool
+	lo.Cluster().Read(func(v machines.View) {
+		all, st, withPrograms = v.Members.State(), v.Storage.Shared(), joining || status.FencesPrograms(v)[node]
+	})
 	rec := all.Members[node]
 	if rec == nil {
 		return 0, lo.checkActive(node, b.Incarnation)
@@ -36,7 +41,7 @@ func (lo *lockspaces) recordInitiators(ctx context.Context, node string, b ipc.L
 		}
 	}
 	report.Names, report.Elsewhere = compareWithTargets(rec, namesInUse(all, st, rec, b.Initiators),
-		b.Initiators.Addresses, sessions)
+		b.Initiators.Addresses, sessions, withPrograms)
 	if !all.Changes(&report) {
 		return lo.Cluster().Index(), nil
 	}
@@ -47,6 +52,18 @@ func (lo *lockspaces) recordInitiators(ctx context.Context, node string, b ipc.L
 	lo.Log.Info("initiator names of a node recorded", zap.String("peer", node), zap.Strings("names", report.Names),
 		zap.Strings("used_elsewhere", report.Elsewhere))
 	return res.Index, res.Err
+}
+
+// recordProgramsBeforeJoin records the initiators outside a node's kernel before the node joins a lockspace of
+// programs. Without an earlier report of the node, its next report records them.
+func (lo *lockspaces) recordProgramsBeforeJoin(ctx context.Context, node string, join ipc.LockspaceRequest) error {
+	stored, _ := lo.initiators.Load(node)
+	last, known := stored.(ipc.LockspaceRequest)
+	if !known || last.Incarnation != join.Incarnation || !status.IsSpaceOfPrograms(join.Space) {
+		return nil
+	}
+	_, err := lo.recordInitiators(ctx, node, last, true)
+	return err
 }
 
 // namesInUse returns the sorted names other than its own under which a node's kernel is logged in to
@@ -79,11 +96,11 @@ func namesInUse(all *members.State, st *storage.State, rec *members.Record, foun
 	return slices.DeleteFunc(slices.Compact(names), func(name string) bool { return name == own || name == "" })
 }
 
-// compareWithTargets checks a node's names against the sessions that the targets see. It adds the
+// compareWithTargets checks a node's names against the sessions that the targets see. If withPrograms is set, it adds the
 // names of the sessions from the node's addresses, which covers initiators outside the kernel. It
 // also returns the node's names that have a session from another machine.
 func compareWithTargets(rec *members.Record, reported, addresses []string,
-	sessions []api.Session) (names, elsewhere []string) {
+	sessions []api.Session, withPrograms bool) (names, elsewhere []string) {
 	own := iscsi.NormalizeName(rec.InitiatorName)
 	names = slices.Clone(reported)
 	for _, s := range sessions {
@@ -95,7 +112,9 @@ func compareWithTargets(rec *members.Record, reported, addresses []string,
 		ip := from.Addr().Unmap().WithZone("")
 		switch {
 		case slices.Contains(addresses, ip.String()), ip.IsLoopback() && s.Node == rec.Name:
-			names = append(names, name)
+			if withPrograms {
+				names = append(names, name)
+			}
 		default:
 			elsewhere = append(elsewhere, name)
 		}

@@ -110,9 +110,13 @@ func TestCompareWithTargets(t *testing.T) {
 		sessions = append(sessions, api.Session{Node: x[0], Address: x[1], Initiator: x[2], Target: "iqn.t"})
 	}
 	rec := &members.Record{Name: "n2", InitiatorName: "iqn.own", OtherInitiators: []string{"iqn.retired"}}
-	names, elsewhere := compareWithTargets(rec, []string{"iqn.cloned", "iqn.kernel"}, []string{"192.0.2.2"}, sessions)
+	names, elsewhere := compareWithTargets(rec, []string{"iqn.cloned", "iqn.kernel"}, []string{"192.0.2.2"}, sessions, true)
 	if !slices.Equal(names, []string{"iqn.cloned", "iqn.kernel", "iqn.local", "iqn.tool"}) ||
 		!slices.Equal(elsewhere, []string{"iqn.cloned", "iqn.retired"}) {
 		t.Errorf("names %q, used elsewhere %q", names, elsewhere)
+	}
+	names, _ = compareWithTargets(rec, []string{"iqn.kernel"}, []string{"192.0.2.2"}, sessions, false)
+	if !slices.Equal(names, []string{"iqn.kernel"}) {
+		t.Errorf("the fence of a node with guests would revoke %q", names)
 	}
 }

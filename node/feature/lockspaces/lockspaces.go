@@ -29,10 +29,11 @@ import (
 // lockspaces holds the dependencies of the handlers.
 type lockspaces struct {
 	feature.Deps
-	replaying sync.Mutex // held from the check of a replay until it is committed
-	mounts    mountWatch
-	stranded  status.FailureTracker // the hosts that the leader is about to evict
-	checked   env.Boot              // the last round of evictStranded
+	replaying  sync.Mutex // held from the check of a replay until it is committed
+	initiators sync.Map   // the last ipc.LockspaceRequest with the initiators of each node
+	mounts     mountWatch
+	stranded   status.FailureTracker // the hosts that the leader is about to evict
+	checked    env.Boot              // the last round of evictStranded
 }
 
 // New returns the lockspace feature for the control process.
@@ -75,13 +76,16 @@ func (lo *lockspaces) handleRequest(ctx context.Context, from string, q ipc.Requ
 			return 0, api.Errorf(api.CodeTimeout, "clusteradm status",
 				"node %s cannot join lockspace %s while its link to %s on the first cluster network is dead", from, b.Space, node)
 		}
+		if err := lo.recordProgramsBeforeJoin(ctx, from, b); err != nil {
+			return 0, err
+		}
 	case cmd != nil:
 	case q.Kind == ipc.LocksReplayed:
 		return lo.recordReplay(ctx, from, b)
 	case q.Kind == ipc.LocksLost:
 		return lo.evictLockless(ctx, from, b)
 	case q.Kind == ipc.LocksBeyond && b.Initiators != nil:
-		return lo.recordInitiators(ctx, from, b)
+		return lo.recordInitiators(ctx, from, b, false)
 	case q.Kind == ipc.LocksBeyond:
 		return lo.recordForeignDisks(ctx, from, b)
 	case q.Kind == ipc.LocksFenceAck:

@@ -8,6 +8,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"go.uber.org/zap"
+
 	"github.com/blockhouse-san/blockhouse/internal/floatingip"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
@@ -37,11 +39,13 @@ func (w *linkWatcher) addresses() (out map[string]*storage.Address) {
 }
 
 func (w *linkWatcher) watchCarrier(ctx context.Context) {
+	left := departures{}
 	for w.Clock.Sleep(ctx, linkInterval) == nil {
 		down := map[string]string{}
 		for ip, a := range w.addresses() {
 			addr, err := netip.ParseAddr(ip)
 			if err == nil {
+				w.resetStrandedClients(left, addr)
 				err = floatingip.Link{Bits: a.Bits}.Carrier(addr)
 			}
 			if err != nil {
@@ -49,6 +53,37 @@ func (w *linkWatcher) watchCarrier(ctx context.Context) {
 			}
 		}
 		w.down.Store(down)
+	}
+}
+
+// departedAfter is the number of checks after which the storage worker, unless it hangs, has reset the local
+// connections to an address that has left this node.
+const departedAfter = 3
+
+// departures counts, for each address that this node has had, the checks since it has left.
+type departures map[netip.Addr]int
+
+// update records a check, and reports once that the address has been gone for departedAfter checks.
+func (d departures) update(a netip.Addr, here bool) bool {
+	switch n, had := d[a]; {
+	case here:
+		d[a] = 0
+	case had && n+1 < departedAfter:
+		d[a] = n + 1
+	case had:
+		delete(d, a)
+		return true
+	}
+	return false
+}
+
+// resetStrandedClients makes the initiators on this node reconnect after an address has expired here.
+func (w *linkWatcher) resetStrandedClients(left departures, a netip.Addr) {
+	if here, err := floatingip.Has(a); err != nil || !left.update(a, here) {
+		return
+	}
+	if err := floatingip.ResetClients(a, false); err != nil {
+		w.Log.Warn("the initiators on this node will notice the move of the address only at their timeout", zap.Error(err))
 	}
 }
 

@@ -6,6 +6,7 @@ import (
 	"maps"
 	"net/netip"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -15,6 +16,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
+	"github.com/blockhouse-san/blockhouse/node/core/lease"
 	"github.com/blockhouse-san/blockhouse/node/core/localnode"
 	"github.com/blockhouse-san/blockhouse/node/core/placement"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
@@ -101,32 +103,59 @@ func (change *addressChange) has(ip string) bool {
 	return slices.ContainsFunc(change.binds, func(c storage.AddressBind) bool { return c.Address == ip })
 }
 
-// refuseStranding returns an error if the change removes an address at which a host is logged in to the target.
-func (change *addressChange) refuseStranding(p *status.View) error {
-	current, wanted := p.Storage.AddressesOf(change.iqn), []string{}
-	for _, c := range change.binds {
-		wanted = append(wanted, c.Address)
-	}
-	for _, ip := range current {
-		var hosts []string
-		for _, s := range p.LiveSessions() {
-			if s.Target == change.iqn && localnode.WithoutPort(s.Local) == ip {
-				hosts = append(hosts, s.Initiator)
-			}
+// hostsAt returns the initiators that are logged in to a target at a floating address. While no node has the address, it
+// returns those that have used a floating address of the target, because they may be waiting for it.
+func hostsAt(p *status.View, iqn, ip string) (hosts []string) {
+	for _, s := range p.LiveSessions() {
+		if s.Target == iqn && localnode.WithoutPort(s.Local) == ip {
+			hosts = append(hosts, s.Initiator)
 		}
+	}
+	held := slices.ContainsFunc(slices.Collect(maps.Values(p.Leases)), func(l lease.Seen) bool {
+		return l.Left > 0 && placement.HoldsAddress(l, ip)
+	})
+	for name, h := range p.Storage.Paths[iqn] {
+		if !held && (h.From != "" || len(h.Nodes) == 0) {
+			hosts = append(hosts, name)
+		}
+	}
+	return slices.Compact(slices.Sorted(slices.Values(hosts)))
+}
+
+// refuseStranding returns an error if the change removes an address at which a host uses the target.
+func (change *addressChange) refuseStranding(p *status.View) error {
+	current := p.Storage.AddressesOf(change.iqn)
+	for _, ip := range current {
+		hosts := hostsAt(p, change.iqn, ip)
 		if len(hosts) == 0 || change.has(ip) || p.Storage.Addresses[ip].Portal { // a portal stays open for all targets
 			continue
 		}
 		next := "log those hosts out"
-		if len(wanted) > 0 {
-			both := slices.Compact(slices.Sorted(slices.Values(slices.Concat(current, wanted))))
-			next = advice.Run("target address %s %s", change.iqn, strings.Join(both, ",")) + "; then let the hosts use the new address"
+		if len(change.binds) > 0 {
+			next = advice.Run("target address %s %s", change.iqn, change.together(p.Storage, current)) + "; then let the hosts use the new address"
 		}
 		return api.Errorf(api.CodeRefused, next+", and repeat this command; or add --force and let their I/O fail",
-			"remove the address %s of target %s: %s would lose the disks there", ip, change.iqn,
-			strings.Join(slices.Compact(slices.Sorted(slices.Values(hosts))), ", "))
+			"remove the address %s of target %s: %s would lose the disks there", ip, change.iqn, strings.Join(hosts, ", "))
 	}
 	return nil
+}
+
+// together returns the argument that gives the target both its current and its new addresses.
+func (change *addressChange) together(s *storage.State, current []string) string {
+	bits := map[string]int{}
+	for _, ip := range current {
+		bits[ip] = s.Addresses[ip].Bits
+	}
+	for _, c := range change.binds {
+		bits[c.Address] = c.Bits
+	}
+	texts := slices.Sorted(maps.Keys(bits))
+	for i, ip := range texts {
+		if bits[ip] > 0 {
+			texts[i] += "/" + strconv.Itoa(bits[ip])
+		}
+	}
+	return strings.Join(texts, ",")
 }
 
 // keepRegistrations gives the new addresses the ports that the change frees, beginning with the ports through

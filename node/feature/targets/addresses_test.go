@@ -166,4 +166,10 @@ func TestAnAddressInUseStays(t *testing.T) {
 			t.Errorf("%+v: %v", c, err)
 		}
 	}
+
+	view.Leases, view.Storage.Paths = nil, map[string]map[string]*storage.HostPaths{"t": {"iqn.guest": {From: "192.0.2.7"}}}
+	change := &addressChange{iqn: "t", binds: []storage.AddressBind{{Address: fresh, Bits: 24}}}
+	if err := change.refuseStranding(view); err == nil || !strings.Contains(api.AsError(err).Next, fresh+"/24") {
+		t.Errorf("while no node has the address, its replacement returned %v", err)
+	}
 }

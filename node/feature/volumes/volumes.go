@@ -109,12 +109,30 @@ func (m *Admin) ApplyVolume(ctx context.Context, from string, q ipc.Request) (ui
 // delayChange returns an error if a replica must wait with its VolumeCAS, because it is better that other
 // replicas continue.
 func (m *Admin) delayChange(v *storage.Volume, from string, b *ipc.VolumeRequest) error {
+	dropsReplica := slices.ContainsFunc(v.Config.ISR, func(node string) bool { return !b.Config.InSync(node) })
+	if dropsReplica && from == v.Config.Primary && from == m.Self().Node && m.missesMostVoters() {
+		return api.Errorf(api.CodeConflict, "", "change volume %s: delayed, because the lease renewals of most voters "+
+			"do not reach %s, whose own link may be the faulty one", v.Name, from)
+	}
 	if b.Isolated {
 		if err := m.isolation.Check(m.Clock.Now(), v, from, b.Config, m.workerResponds, m.Lead.Paths); err != nil {
 			return err
 		}
 	}
 	return m.survivors.Check(m.Clock.Now(), m.Storage(), b.Config, m.mayBeRunning)
+}
+
+// missesMostVoters reports whether no majority of the voters is renewing its leases in time. If this leader can still
+// commit, those voters are running, and only some of their packets get lost (SAFETY §1.55).
+func (m *Admin) missesMostVoters() bool {
+	voters, leases, ttl := m.Raft.Configuration().Voters(), m.Table.Leases(), m.Config.Times().TTL
+	late := 0
+	for _, node := range voters {
+		if r, _ := m.Record(node); node != m.Self().Node && r.Active() && leases[node].Left <= ttl/2 {
+			late++
+		}
+	}
+	return 2*late >= len(voters) && m.Table.TimeAsLeader() > ttl/2
 }
 
 // workerResponds reports whether a node has a storage worker and is renewing its lease. The lease of a node
