@@ -43,7 +43,8 @@ func (p *Paths) addressHosts(addresses []string) (out []host) {
 				h.live = append(h.live, node)
 			}
 		}
-		silent := p.silentLinks(ip, h.live, reports)
+		silent, hasSession := p.silentLinks(ip, h.live, reports)
+		h.answers = hasSession
 		for _, node := range h.live {
 			if !slices.Contains(silent, node) && !p.portBlocked(node, reports) {
 				h.using = append(h.using, node)
@@ -58,9 +59,10 @@ func (p *Paths) addressHosts(addresses []string) (out []host) {
 // probes fail, the holder of the address is to blame, unless another node or a host still reaches it.
 // The probes of one node count only if that node reaches a host, because its own link may be the silent one. Two such
 // nodes outweigh a session, which may come from a guest with its own address behind the holder's bridge.
-func (p *Paths) silentLinks(ip string, linked []string, reports map[string]LinkReport) []string {
+// hasSession reports whether the holder has a session from another address than its own.
+func (p *Paths) silentLinks(ip string, linked []string, reports map[string]LinkReport) (silent []string, hasSession bool) {
 	var holders, unanswered []string
-	reached, hasSession := false, false
+	reached := false
 	for _, node := range linked {
 		l := p.view.Leases[node]
 		answered, probed := reports[node].Probes[ip]
@@ -79,13 +81,13 @@ func (p *Paths) silentLinks(ip string, linked []string, reports map[string]LinkR
 	witnesses := slices.DeleteFunc(slices.Clone(unanswered), func(node string) bool { return !slices.Contains(reports[node].ReachesHosts, ip) })
 	switch {
 	case len(holders) == 0 || len(unanswered) == 0:
-		return nil
+		return nil, hasSession
 	case reached || hasSession && len(witnesses) < 2:
-		return unanswered
+		return unanswered, hasSession
 	case len(unanswered) == 1 && len(witnesses) == 0:
-		return nil
+		return nil, hasSession
 	}
-	return holders
+	return holders, hasSession
 }
 
 // HoldsAddress reports whether a node has reported that it holds a floating address.

@@ -55,7 +55,7 @@ func (lo *lockspaces) recordInitiators(ctx context.Context, node string, b ipc.L
 }
 
 // recordProgramsBeforeJoin records the initiators outside a node's kernel before the node joins a lockspace of
-// programs. Without an earlier report of the node, its next report records them.
+// programs. The node repeats its report just before, unless it is not responsible for its machine's sessions.
 func (lo *lockspaces) recordProgramsBeforeJoin(ctx context.Context, node string, join ipc.LockspaceRequest) error {
 	stored, _ := lo.initiators.Load(node)
 	last, known := stored.(ipc.LockspaceRequest)

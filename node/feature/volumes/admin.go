@@ -32,6 +32,8 @@ type Admin struct {
 	survivors placement.SurvivorGuard
 	// isolation delays the changes that a replica requests although it is cut off.
 	isolation placement.IsolationGuard
+	// ownDrops limits the delay of the primaries on a leader that misses most voters.
+	ownDrops placement.DelayLimit
 }
 
 // Features returns the features of this package.

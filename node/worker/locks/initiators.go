@@ -70,6 +70,13 @@ func (n *initiators) report(ctx context.Context) error {
 	return n.reportLocked(ctx, false)
 }
 
+// repeat reports the names again, because a new leader needs them before this node's programs take a lock.
+func (n *initiators) repeat(ctx context.Context, _ string) error {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.reportLocked(ctx, true)
+}
+
 // reportLocked scans the machine, and sends a report if it has changed or if repeat is set.
 func (n *initiators) reportLocked(ctx context.Context, repeat bool) error {
 	if !n.watching {

@@ -62,18 +62,18 @@ func Run(ctx context.Context, cfg config.Config, log *zap.Logger) error {
 		defer ours.Wait()
 		octx, end := context.WithCancel(ctx)
 		defer end()
+		installed := cfg.RunDir == config.Default().RunDir // true for at most one node of a machine
+		names := &initiators{w: w, srv: srv, root: "/", watching: installed}
 		ours.Go(func() {
-			o := &nativeManager{w: w, srv: srv, cfg: cfg, log: log.Named("dlm")}
+			o := &nativeManager{w: w, srv: srv, names: names, cfg: cfg, log: log.Named("dlm")}
 			if err := o.run(octx); err != nil && octx.Err() == nil {
 				log.Error("cluster lock manager failed; only kernel DLM locks are available on this node", zap.Error(err))
 			}
 		})
 
-		installed := cfg.RunDir == config.Default().RunDir // true for at most one node of a machine
 		if installed {
 			ours.Go(func() { repeatBootLogins(octx, w, cfg, log) })
 		}
-		names := &initiators{w: w, srv: srv, root: "/", watching: installed}
 		ours.Go(func() { names.run(octx, log) })
 		b := &foreignDisks{w: w, srv: srv, names: names}
 		ours.Go(func() { (&lvm{w: w, foreign: b, cfg: cfg, log: log.Named("lvm")}).run(octx) })

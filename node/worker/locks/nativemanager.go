@@ -32,10 +32,11 @@ const unheard = 5 * time.Second
 
 // nativeManager runs Blockhouse's own lock manager, which does not use the kernel's DLM.
 type nativeManager struct {
-	w   *worker
-	srv *ipc.Server
-	cfg config.Config
-	log *zap.Logger
+	w     *worker
+	srv   *ipc.Server
+	names *initiators
+	cfg   config.Config
+	log   *zap.Logger
 
 	m         *manager.Manager
 	proposals proposals
@@ -77,6 +78,7 @@ func (o *nativeManager) run(ctx context.Context) error {
 		o.wg.Go(func() { o.accept(o.hears) })
 	})
 	o.proposals = newProposals(o.srv, func(format string, a ...any) { o.log.Info(fmt.Sprintf(format, a...)) })
+	o.proposals.joins = o.names.repeat
 	leaves := make(chan struct{})
 	o.w.subscribe(o.m.SetLease, sync.OnceFunc(func() { close(leaves) }))
 	defer o.wg.Wait()

@@ -68,10 +68,14 @@ func (w *worker) invalidateReplica(v *fsmstorage.Volume, node string, pins fsmst
 	known, err := meta.Peek(w.files().replicaPath(v.Config.UUID), v.Config.UUID)
 	compared := err == nil && known.UUID != "" && v.Config.RolledBack() && known.Lineage != v.Config.Lineage &&
 		known.Epoch < v.Config.Epoch
+	ahead := known.Epoch > v.Config.Epoch && v.Shown(node) && w.reps.format.Load() >= clusterformat.Recovery
 	switch {
 	case v.Unproven():
 		return nil // the replicas' metadata decides which one is authoritative
-	case known.Epoch > v.Config.Epoch && v.Shown(node) && w.reps.format.Load() >= clusterformat.Recovery:
+	case ahead && v.Config.RolledBack() && !v.Config.InSync(node) && !isMissing(w.files().storePath(v.Config.UUID)):
+		// The loser of a split brain may have raised its epochs further, and must not undo the operator's choice.
+		return w.setAside(v, node, lostForcedQuorum)
+	case ahead:
 		return nil // a rollback raises the epochs, so this replica proves that the state has gone back in time since
 	case compared && (v.Config.InSync(node) && known.InSync(node) || v.Config.CompletedIn(&known, node)):
 		return nil // the metadata shows that this replica is complete, and it may be the only one

@@ -181,6 +181,32 @@ func TestMetadataAfterAForcedQuorum(t *testing.T) {
 	}
 }
 
+// The other partition of a split brain had the later clock when its quorum was forced.
+func TestTheLoserOfASplitBrainProvesNoRollback(t *testing.T) {
+	t.Parallel()
+	w := testWorker(t)
+	w.reps.format.Store(clusterformat.Recovery)
+	rec := record(theID, fsmstorage.Ready, 1<<20)
+	known := rec.Config.Clone()
+	known.Epoch, known.Lineage = 200, core.RollbackLineage(200)
+	rec.Config.Epoch, rec.Config.Lineage = 100, core.RollbackLineage(100)
+	rec.Config.Primary, rec.Config.ISR, rec.Config.Others = "n2", []string{"n2"}, []core.Other{{Node: "n1", Since: 100}}
+	f, err := meta.Create(w.files().replicaPath(theID), theID)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := errors.Join(f.Apply(&core.Persist{Promised: 200, Lineage: known.Lineage, Config: &known, Sync: true}), f.Close(true),
+		os.WriteFile(w.files().storePath(theID), make([]byte, 1<<20), 0o600), w.invalidateReplica(rec, "n1", nil)); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := w.checkRecord(&desired{node: "n1"}, rec); err != nil {
+		t.Errorf("the replica is reported: %v", err)
+	}
+	if kept, err := os.ReadDir(filepath.Join(w.cfg.VolumeDir(), ipc.SetAsideDir)); len(kept) != 1 {
+		t.Errorf("the set-aside replicas are %v (%v)", kept, err)
+	}
+}
+
 // The metadata of a discarded history is also dropped for a volume that was deleted when the node
 // was reset and is undeleted later.
 func TestReplicasOfDeletedVolumesAreMarked(t *testing.T) {

@@ -22,7 +22,7 @@ const (
 	lostPromotion    = "a forced promotion"
 	lostDispute      = "a choice between differing replicas"
 	lostHistory      = "a forced quorum or a tiebreak"
-	lostBranch       = "a rollback of the cluster state"
+	lostBranch       = "changes that the cluster state no longer remembers"
 	removedWithKept  = "the removal of a replica with the other version of disputed blocks"
 )
 

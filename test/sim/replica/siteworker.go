@@ -295,7 +295,12 @@ func (w *worker) invalidateReplica(rec *storage.Volume) {
 	c, known := &rec.Config, w.files.known().Config
 	compared := known.UUID != "" && c.RolledBack() && known.Lineage != c.Lineage && known.Epoch < c.Epoch
 	switch {
-	case rec.Unproven(), known.Epoch > c.Epoch && rec.Shown(w.name):
+	case rec.Unproven():
+		return
+	case known.Epoch > c.Epoch && rec.Shown(w.name):
+		if c.RolledBack() && !c.InSync(w.name) && w.files.disk != nil {
+			w.setAside(rec)
+		}
 		return
 	case compared && (c.InSync(w.name) && known.InSync(w.name) || c.CompletedIn(&known, w.name)):
 		return
