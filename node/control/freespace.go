@@ -47,8 +47,20 @@ func (m *member) measureSpace(ctx context.Context) {
 		m.space.Store(&now)
 		m.partitions.NoteLeased(ctx)
 		m.partitions.NoteWrites()
-		if m.d.clock.Sleep(ctx, pause) != nil {
+		if m.sleepUnlessFilling(ctx, pause, r.Volumes.Free) != nil {
 			return
+		}
+	}
+}
+
+// sleepUnlessFilling sleeps for pause, but returns early once the data disk has lost an eighth of the given free
+// space. The leader would otherwise admit a restore that no longer fits.
+func (m *member) sleepUnlessFilling(ctx context.Context, pause time.Duration, free int64) error {
+	const step = 500 * time.Millisecond
+	for end := m.d.clock.Now().Add(pause); ; {
+		err := m.d.clock.Sleep(ctx, min(step, pause))
+		if err != nil || m.d.clock.Now() >= end || spaceOf(m.d.cfg.VolumeDir()).Free < free-free/8 {
+			return err
 		}
 	}
 }

@@ -2,13 +2,12 @@ package volumebackup
 
 import (
 	"context"
-	"slices"
-	"strings"
 	"sync"
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/block/file"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
@@ -49,7 +48,7 @@ func (b *Backups) SourcesOf(ctx context.Context, name string) (out []api.Recover
 			out = append(out, x)
 		}
 	}
-	return out, strings.Join(slices.DeleteFunc(warnings, func(w string) bool { return w == "" }), "; ")
+	return out, advice.JoinWarnings(warnings...)
 }
 
 // leastSpace returns the least space that a replica needs for the data of the backup e. A backup is never much larger
