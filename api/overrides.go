@@ -8,7 +8,7 @@ type Overrider interface {
 }
 
 // Overrides implements Overrider.
-func (q VolumeScrub) Overrides() bool { return q.From != "" || q.Accept != "" }
+func (q VolumeScrub) Overrides() bool { return q.From != "" || q.Accept != "" || q.Force }
 
 // Overrides implements Overrider.
 func (q VolumeHandover) Overrides() bool { return q.Force }

@@ -61,7 +61,7 @@ func setUpConflictingWrites(t *testing.T) (b *bench, a, c *client, free func(), 
 	testwait.Until(t, "the write reaches the disk", patience, func() bool { return f.Hits() == 1 })
 	w2 := c.command(0, scsi.Write(0, 2, false), fill('2', 2), 0)
 	c.send(w2, fill('2', 2))
-	testwait.Until(t, "two tasks exist", patience, func() bool { return b.srv.Sessions()[1].Tasks == 2 })
+	c.nop(nil) // the second write has passed its checks, so it can take no unit attention
 	return b, a, c, free, w1.ITT, w2.ITT
 }
 
@@ -122,6 +122,7 @@ func TestPreemptAndAbortDrains(t *testing.T) {
 	testwait.Until(t, "one of two tasks reaches the disk", patience, func() bool {
 		return f.Hits() == 1 && b.srv.Sessions()[1].Tasks == 2
 	})
+	c.nop(nil) // the second write has passed its checks
 	cdb, _ := scsi.PersistentReserveOut(scsi.SAPreemptAndAbort, scsi.PRWriteExclusive, 24)
 	list := (&scsi.PROut{Key: 1, NewKey: 2}).Bytes(scsi.SAPreemptAndAbort)
 	got := a.start(cdb, list)

@@ -53,8 +53,8 @@ func (m *member) measureSpace(ctx context.Context) {
 	}
 }
 
-// sleepUnlessFilling sleeps for pause, but returns early once the data disk has lost an eighth of the given free
-// space. The leader would otherwise admit a restore that no longer fits.
+// sleepUnlessFilling sleeps for pause, but returns early once the free space in the volume directory has fallen
+// by an eighth of free. The leader would otherwise admit a restore that no longer fits.
 func (m *member) sleepUnlessFilling(ctx context.Context, pause time.Duration, free int64) error {
 	const step = 500 * time.Millisecond
 	for end := m.d.clock.Now().Add(pause); ; {

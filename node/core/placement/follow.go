@@ -65,7 +65,7 @@ func (h *host) cutOffAfter(primary string, served time.Duration) time.Duration {
 		return CutOffAfter
 	case !h.reaches(primary):
 		return carrierLossAfter
-	case h.answers: // the link may only be saturated
+	case h.hasRemoteSession: // the link may only be saturated
 		return CutOffAfter
 	}
 	return 0

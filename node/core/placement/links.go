@@ -44,7 +44,7 @@ func (p *Paths) addressHosts(addresses []string) (out []host) {
 			}
 		}
 		silent, hasSession := p.silentLinks(ip, h.live, reports)
-		h.answers = hasSession
+		h.hasRemoteSession = hasSession
 		for _, node := range h.live {
 			if !slices.Contains(silent, node) && !p.portBlocked(node, reports) {
 				h.using = append(h.using, node)

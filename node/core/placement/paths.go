@@ -62,8 +62,8 @@ type host struct {
 	uses bool
 	// attached is set if the host has attached the volume as a disk, so it logs in to new replicas.
 	attached bool
-	// answers is set for a floating address at which a host on another machine seems to be logged in.
-	answers bool
+	// hasRemoteSession is set for a floating address at which a host on another machine seems to be logged in.
+	hasRemoteSession bool
 	// floats is set if the host uses a floating address, so its path follows the volume.
 	floats bool
 	fixed  bool // one of the sessions, for any LUN, does not use a floating address

@@ -55,7 +55,8 @@ func (lo *lockspaces) recordInitiators(ctx context.Context, node string, b ipc.L
 }
 
 // recordProgramsBeforeJoin records the initiators outside a node's kernel before the node joins a lockspace of
-// programs. The node repeats its report just before, unless it is not responsible for its machine's sessions.
+// programs. The node repeats its report just before, unless it is not responsible for its machine's sessions. If the
+// leader changes between those two requests, the node's next report records the names.
 func (lo *lockspaces) recordProgramsBeforeJoin(ctx context.Context, node string, join ipc.LockspaceRequest) error {
 	stored, _ := lo.initiators.Load(node)
 	last, known := stored.(ipc.LockspaceRequest)

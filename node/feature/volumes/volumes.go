@@ -111,7 +111,7 @@ func (m *Admin) ApplyVolume(ctx context.Context, from string, q ipc.Request) (ui
 func (m *Admin) delayChange(v *storage.Volume, from string, b *ipc.VolumeRequest) error {
 	dropsReplica := slices.ContainsFunc(v.Config.ISR, func(node string) bool { return !b.Config.InSync(node) })
 	if dropsReplica && from == v.Config.Primary && from == m.Self().Node && m.missesMostVoters() &&
-		m.ownDrops.Delays(m.Clock.Now(), maxDeafLeases*m.Config.Times().TTL) {
+		m.ownDrops.Delays(m.Clock.Now(), ownDropDelayLeases*m.Config.Times().TTL) {
 		return api.Errorf(api.CodeConflict, "", "change volume %s: delayed, because the lease renewals of most voters "+
 			"do not reach %s, whose own link may be the faulty one", v.Name, from)
 	}
@@ -123,9 +123,9 @@ func (m *Admin) delayChange(v *storage.Volume, from string, b *ipc.VolumeRequest
 	return m.survivors.Check(m.Clock.Now(), m.Storage(), b.Config, m.mayBeRunning)
 }
 
-// maxDeafLeases limits how long a leader that misses most voters delays its own primaries, in lease periods. It
+// ownDropDelayLeases limits how long a leader that misses most voters delays its own primaries, in lease periods. It
 // normally hands the leadership on before that.
-const maxDeafLeases = 6
+const ownDropDelayLeases = 6
 
 // missesMostVoters reports whether no majority of the voters is renewing its leases in time. If this leader can still
 // commit, those voters are running, and only some of their packets get lost (SAFETY §1.55).

@@ -63,16 +63,19 @@ func (w *worker) invalidateReplicas(d *desired) error {
 
 // invalidateReplica is invalidateReplicas for one volume.
 func (w *worker) invalidateReplica(v *fsmstorage.Volume, node string, pins fsmstorage.Pins) error {
+	if err := w.finishSetAside(v.Config.UUID); err != nil { // a crash may have interrupted an earlier call
+		return err
+	}
 	// A forced quorum gives the volume a new lineage, which is the ID of its write history. A replica
 	// of an older lineage is compared with the primary in full (SAFETY §1.35).
 	known, err := meta.Peek(w.files().replicaPath(v.Config.UUID), v.Config.UUID)
-	compared := err == nil && known.UUID != "" && v.Config.RolledBack() && known.Lineage != v.Config.Lineage &&
-		known.Epoch < v.Config.Epoch
+	overruled := err == nil && known.UUID != "" && v.Config.RolledBack() && known.Lineage != v.Config.Lineage
+	compared := overruled && known.Epoch < v.Config.Epoch
 	ahead := known.Epoch > v.Config.Epoch && v.Shown(node) && w.reps.format.Load() >= clusterformat.Recovery
 	switch {
 	case v.Unproven():
 		return nil // the replicas' metadata decides which one is authoritative
-	case ahead && v.Config.RolledBack() && !v.Config.InSync(node) && !isMissing(w.files().storePath(v.Config.UUID)):
+	case ahead && overruled && v.Config.Primary != node && !isMissing(w.files().storePath(v.Config.UUID)):
 		// The loser of a split brain may have raised its epochs further, and must not undo the operator's choice.
 		return w.setAside(v, node, lostForcedQuorum)
 	case ahead:

@@ -1,6 +1,7 @@
 package storage
 
 import (
+	"encoding/json"
 	"errors"
 	"os"
 	"path/filepath"
@@ -185,20 +186,25 @@ func TestMetadataAfterAForcedQuorum(t *testing.T) {
 func TestTheLoserOfASplitBrainProvesNoRollback(t *testing.T) {
 	t.Parallel()
 	w := testWorker(t)
-	w.reps.format.Store(clusterformat.Recovery)
+	w.discardedHistory = true
 	rec := record(theID, fsmstorage.Ready, 1<<20)
 	known := rec.Config.Clone()
 	known.Epoch, known.Lineage = 200, core.RollbackLineage(200)
 	rec.Config.Epoch, rec.Config.Lineage = 100, core.RollbackLineage(100)
 	rec.Config.Primary, rec.Config.ISR, rec.Config.Others = "n2", []string{"n2"}, []core.Other{{Node: "n1", Since: 100}}
+	known.ISR = []string{"n1", "n2"} // the ordinary checks find no divergence
 	f, err := meta.Create(w.files().replicaPath(theID), theID)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := errors.Join(f.Apply(&core.Persist{Promised: 200, Lineage: known.Lineage, Config: &known, Sync: true}), f.Close(true),
-		os.WriteFile(w.files().storePath(theID), make([]byte, 1<<20), 0o600), w.invalidateReplica(rec, "n1", nil)); err != nil {
+	encoded, err := json.Marshal(rec)
+	if err := errors.Join(err, f.Apply(&core.Persist{Promised: 200, Lineage: known.Lineage, Config: &known, Sync: true}), f.Close(true),
+		os.WriteFile(w.files().storePath(theID), make([]byte, 1<<20), 0o600)); err != nil {
 		t.Fatal(err)
 	}
+	empty := json.RawMessage("{}")
+	w.OnState(ipc.State{Node: "n1", Incarnation: 1, Format: clusterformat.Recovery, Members: empty, Storage: empty, Reservations: empty,
+		Volumes: map[string]json.RawMessage{theID: encoded}})
 	if _, err := w.checkRecord(&desired{node: "n1"}, rec); err != nil {
 		t.Errorf("the replica is reported: %v", err)
 	}

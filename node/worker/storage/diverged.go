@@ -22,7 +22,7 @@ const (
 	lostPromotion    = "a forced promotion"
 	lostDispute      = "a choice between differing replicas"
 	lostHistory      = "a forced quorum or a tiebreak"
-	lostBranch       = "changes that the cluster state no longer remembers"
+	lostBranch       = "a gap in the volume's recorded history"
 	removedWithKept  = "the removal of a replica with the other version of disputed blocks"
 )
 

@@ -277,6 +277,7 @@ func (w *worker) OnState(s ipc.State) {
 		err = errors.Join(err, json.Unmarshal(s.Reservations, res))
 	}
 	if err == nil {
+		w.reps.format.Store(s.Format)
 		err = w.invalidateReplicas(d)
 	}
 	if err != nil {
@@ -291,7 +292,6 @@ func (w *worker) OnState(s ipc.State) {
 	// Install the reservations before the roles, so that a node that becomes primary in this state
 	// enforces this state's reservations.
 	w.res.install(res, s.Stamp.Index)
-	w.reps.format.Store(s.Format)
 	w.reps.update(d)
 	w.mu.Lock()
 	w.mu.want, w.mu.stateErr = d, ""

@@ -298,7 +298,7 @@ func (w *worker) invalidateReplica(rec *storage.Volume) {
 	case rec.Unproven():
 		return
 	case known.Epoch > c.Epoch && rec.Shown(w.name):
-		if c.RolledBack() && !c.InSync(w.name) && w.files.disk != nil {
+		if c.RolledBack() && known.Lineage != c.Lineage && c.Primary != w.name && w.files.disk != nil {
 			w.setAside(rec)
 		}
 		return
