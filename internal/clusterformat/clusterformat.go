@@ -53,4 +53,16 @@ const (
 	EvictionQuery = 5
 	// LeaderDrainsLeaver leaves it to the leader to hand over the volumes of a node whose leave it has accepted.
 	LeaderDrainsLeaver = 5
+	// ResyncAdmission lets a node decide when, and how fast, the primaries on other nodes resync its replicas.
+	ResyncAdmission = 5
+	// VerificationProgress records the progress of scrubs and comparisons, so that they continue after an interruption.
+	VerificationProgress = 5
+	// KeyedRecords gives each schedule, backup job and backup series a setting of its own.
+	KeyedRecords = 5
+	// TombstoneEnd ends the tombstone of a volume when its nodes have confirmed the erasure or were removed.
+	TombstoneEnd = 5
+	// SeparateReports lets a node send the reports of its replicas and sessions apart from its lease renewals.
+	SeparateReports = 5
+	// ClusterCheck adds the scratch volumes and the measurements with which an administrator examines a cluster.
+	ClusterCheck = 5
 )
