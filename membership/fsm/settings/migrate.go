@@ -25,7 +25,7 @@ func (Migrate) FSMKind() (fsm.ID, uint16, uint32) { return fsm.Config, kindMigra
 func (m *Machine) migrate(index uint64) uint32 {
 	if m.s.Format < migratedFormat {
 		m.s.Version++
-		m.s.Values[MigrationKey] = &Value{Value: fmt.Sprintf(`{"from":%d}`, m.s.Format), Version: m.s.Version, Changed: index}
+		m.put(MigrationKey, &Value{Value: fmt.Sprintf(`{"from":%d}`, m.s.Format), Version: m.s.Version, Changed: index})
 		m.s.Format = migratedFormat
 	}
 	return m.s.Format

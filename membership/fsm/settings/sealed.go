@@ -2,8 +2,6 @@ package settings
 
 import (
 	"encoding/json"
-	"slices"
-	"strings"
 
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
 )
@@ -17,11 +15,6 @@ type Sealed struct {
 	Public json.RawMessage `json:"public"` // the part of the value that is not secret
 	Key    string          `json:"key"`    // ID of the sealing key
 	Secret []byte          `json:"secret"` // sealed with the setting's key as its owner
-}
-
-// KeysWithPrefix returns the sorted keys that start with prefix. Call it inside fsm.FSM.View.
-func (m *Machine) KeysWithPrefix(prefix string) []string {
-	return slices.DeleteFunc(m.s.Keys(), func(k string) bool { return !strings.HasPrefix(k, prefix) })
 }
 
 // GetSealed returns a setting that contains a secret. Call it inside fsm.FSM.View.

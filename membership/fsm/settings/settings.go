@@ -7,7 +7,10 @@ import (
 	"io"
 	"maps"
 	"slices"
+	"sort"
+	"strings"
 
+	"github.com/blockhouse-san/blockhouse/internal/clusterformat"
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 )
 
@@ -37,6 +40,7 @@ const (
 	kindDelete
 	kindActivate
 	kindMigrate
+	kindBatch
 )
 
 // Set stores Value under Key if the key's current version is Version. Version 0 means that the key
@@ -80,6 +84,7 @@ type Members interface {
 // Machine is sub-machine 8. It has no lock of its own, because fsm.FSM holds one.
 type Machine struct {
 	s       *State
+	keys    []string // of s.Values, sorted
 	members Members
 }
 
@@ -101,6 +106,7 @@ func (*Machine) Kinds() []fsm.Kind {
 		{Number: kindDelete, Name: "delete", Since: 1, MaxVersion: 1, New: func() any { return new(Delete) }},
 		{Number: kindActivate, Name: "activate", Since: 1, MaxVersion: 1, New: func() any { return new(Activate) }},
 		{Number: kindMigrate, Name: "migrate", Since: 1, MaxVersion: 1, New: func() any { return new(Migrate) }},
+		{Number: kindBatch, Name: "batch", Since: clusterformat.KeyedRecords, MaxVersion: 1, New: func() any { return new(Batch) }},
 	}
 }
 
@@ -109,10 +115,41 @@ func (m *Machine) Snapshot(w io.Writer) error { return fsm.WriteJSON(w, m.s) }
 
 // Restore implements fsm.Machine.
 func (m *Machine) Restore(version uint32, r io.Reader) (func(), error) {
-	return fsm.RestoreJSON(&m.s, version, r, newState(), func(s *State) error {
+	commit, err := fsm.RestoreJSON(&m.s, version, r, newState(), func(s *State) error {
 		fsm.InitMap(&s.Values)
 		return nil
 	})
+	if err != nil {
+		return nil, err
+	}
+	return func() {
+		commit()
+		m.keys = m.s.Keys()
+	}, nil
+}
+
+// put stores a setting.
+func (m *Machine) put(key string, v *Value) {
+	if i, found := slices.BinarySearch(m.keys, key); !found {
+		m.keys = slices.Insert(m.keys, i, key)
+	}
+	m.s.Values[key] = v
+}
+
+// remove deletes a setting, if it exists.
+func (m *Machine) remove(key string) {
+	if i, found := slices.BinarySearch(m.keys, key); found {
+		m.keys = slices.Delete(m.keys, i, i+1)
+	}
+	delete(m.s.Values, key)
+}
+
+// KeysWithPrefix returns the sorted keys that start with prefix, without visiting any other key. Call it
+// inside fsm.FSM.View.
+func (m *Machine) KeysWithPrefix(prefix string) []string {
+	first, _ := slices.BinarySearch(m.keys, prefix)
+	rest := m.keys[first:]
+	return slices.Clone(rest[:sort.Search(len(rest), func(i int) bool { return !strings.HasPrefix(rest[i], prefix) })])
 }
 
 // Format returns the active cluster format. Call it inside fsm.FSM.View.
@@ -128,7 +165,7 @@ func (m *Machine) Get(key string) (Value, bool) {
 }
 
 // Forget deletes a setting from a state that is not in use yet (machines.Cluster.Resume).
-func (m *Machine) Forget(key string) { delete(m.s.Values, key) }
+func (m *Machine) Forget(key string) { m.remove(key) }
 
 // RollBack raises the version counter for a new Raft log (machines.Cluster.RollBack). This is
 // needed because nodes remember the version of the arbiter setting.
@@ -138,7 +175,7 @@ func (m *Machine) RollBack(raise func(uint64) uint64) { m.s.Version = raise(m.s.
 // access to the machine.
 func (m *Machine) Overwrite(key, value string) {
 	m.s.Version++
-	m.s.Values[key] = &Value{Value: value, Version: m.s.Version}
+	m.put(key, &Value{Value: value, Version: m.s.Version})
 }
 
 // State returns a deep copy of the state. Call it inside fsm.FSM.View.
@@ -172,7 +209,7 @@ func (m *Machine) Apply(index uint64, cmd any) (any, error) {
 		}
 		m.s.Version++
 		n := &Value{Value: c.Value, Version: m.s.Version, Prev: have, Changed: index}
-		m.s.Values[c.Key] = n
+		m.put(c.Key, n)
 		return *n, nil
 	case *Delete:
 		v := m.s.Values[c.Key]
@@ -182,7 +219,7 @@ func (m *Machine) Apply(index uint64, cmd any) (any, error) {
 		if v.Version != c.Version {
 			return nil, conflict("delete", c.Key, v.Version, c.Version)
 		}
-		delete(m.s.Values, c.Key)
+		m.remove(c.Key)
 		m.s.Version++
 		return nil, nil
 	case *Activate:
@@ -201,6 +238,8 @@ func (m *Machine) Apply(index uint64, cmd any) (any, error) {
 		return c.Format, nil
 	case *Migrate:
 		return m.migrate(index), nil
+	case *Batch:
+		return nil, m.applyBatch(index, c)
 	}
 	return nil, fmt.Errorf("settings: command %T has no handler", cmd)
 }

@@ -6,11 +6,9 @@ package setting
 import (
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"sync"
 
-	"github.com/blockhouse-san/blockhouse/membership/fsm"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/settings"
 	"github.com/blockhouse-san/blockhouse/node/core/localnode"
@@ -78,11 +76,10 @@ func (k *Key[T]) Update(ctx context.Context, h localnode.Host, change func(*T) e
 			return value, nil
 		}
 		_, err = h.Apply(ctx, settings.Set{Key: k.Name, Value: string(after), Version: stored.Version})
-		var refusal *fsm.Error
 		switch {
 		case err == nil:
 			return value, nil
-		case !errors.As(err, &refusal) || refusal.Kind != fsm.KindConflict || ctx.Err() != nil:
+		case !IsConflict(err) || ctx.Err() != nil:
 			return zero, err
 		}
 	}
