@@ -53,3 +53,21 @@ func (s Selector) Matches(labels Labels) bool {
 		return t.negated == (set && (!t.hasValue || value == t.value))
 	})
 }
+
+// String returns the text that ParseSelector converts to s. It is empty for the zero Selector.
+func (s Selector) String() string {
+	texts := make([]string, len(s.terms))
+	for i, t := range s.terms {
+		switch {
+		case t.hasValue && t.negated:
+			texts[i] = t.key + "!=" + t.value
+		case t.hasValue:
+			texts[i] = t.key + "=" + t.value
+		case t.negated:
+			texts[i] = "!" + t.key
+		default:
+			texts[i] = t.key
+		}
+	}
+	return strings.Join(texts, ",")
+}
