@@ -406,7 +406,7 @@ func (d *Daemon) shutdown(restart bool, progress func()) error {
 	var with shutdown.Company
 	if !restart {
 		if with = d.m.shutdown.Company(); !with.All {
-			d.m.admin.Drain(ctx)
+			d.m.volumes.Primaries.Drain(ctx)
 		}
 	}
 	if _, us := d.m.leaderPeer(); us && d.m.votes.HasActivePeer() && !with.NoSuccessor {

@@ -68,7 +68,6 @@ type features struct {
 	// The member also calls these features directly.
 	access     *access.Access
 	acks       *problems.Acks
-	admin      *volumes.Admin
 	backups    *backup.Backups
 	diagnosis  *diagnosis.Diagnosis
 	partitions *quorum.Partitions
@@ -79,6 +78,7 @@ type features struct {
 	shutdown   *shutdown.Shutdown
 	refusals   *targets.RefusedLogins
 	users      *users.Users
+	volumes    *volumes.Managers
 
 	volumeBackups *volumebackup.Backups
 	recovery      *volumerecovery.Recovery
@@ -103,25 +103,24 @@ func (m *member) makeFeatures() {
 	m.access = access.New(deps, &m.d.audit)
 	m.acks = problems.New(deps, m.fullStatus)
 	m.keys.Ended = m.access.EndedByRotation
-	m.admin = &volumes.Admin{}
-	gfs2, managed := filesystems.New(deps, m.admin)
-	deps.Filesystems = managed
-	m.admin.Deps = deps
+	m.volumes = volumes.New(deps)
+	gfs2, managed := filesystems.New(deps, m.volumes)
+	deps.Filesystems, m.volumes.Loader.Filesystems = managed, managed
 	m.sessions = &targets.Sessions{Base: m.base, Workers: m.workers, Table: m.table, View: m.view}
 	logins := &targets.Logins{Deps: deps, Sessions: m.sessions}
-	accounts := &targets.Accounts{Base: m.base, ID: m.id, Keys: m.keys, Admin: m.admin, Logins: logins, View: m.view,
-		BootID: m.d.bootID}
-	m.users = users.New(deps, m.access, m.admin, m.apiHosts, func() http.Handler { return m.handler })
+	accounts := &targets.Accounts{Base: m.base, ID: m.id, Keys: m.keys, Catalog: m.volumes.Catalog, Settle: deps.Settle,
+		Logins: logins, View: m.view, BootID: m.d.bootID}
+	m.users = users.New(deps, m.access, m.volumes.Catalog, m.apiHosts, func() http.Handler { return m.handler })
 	m.refusals = &targets.RefusedLogins{Deps: deps}
 	fences := fencing.New(deps, m.fencer)
-	m.joins = join.New(deps, self, accounts, fences, m.admin)
+	m.joins = join.New(deps, self, accounts, fences, m.volumes.Primaries, m.volumes.Replicas)
 	m.partitions = quorum.NewPartitions(deps, self, m.rules, m.laterIncarnations, m.readOnly)
 	m.restarts = upgrade.NewRestarts(deps, func() { m.kick() })
 	m.backups = backup.New(deps, m.d.restorer())
-	m.volumeBackups = volumebackup.New(deps, m.admin)
-	m.recovery = volumerecovery.New(m.admin, m.volumeBackups)
-	verifier := verification.New(m.admin)
-	m.admin.Backups = m.volumeBackups.OfVolume
+	m.volumeBackups = volumebackup.New(deps, m.volumes.Loader, m.volumes.Editor)
+	m.recovery = volumerecovery.New(deps, m.volumes, m.volumeBackups)
+	verifier := verification.New(deps, m.volumes)
+	m.volumes.Lister.Backups = m.volumeBackups.OfVolume
 	m.joins.RefuseLeave = m.volumeBackups.RefuseLeave
 	haServices, definer := services.New(deps)
 	diskClaims := claims.New(deps)
@@ -152,20 +151,20 @@ func (m *member) makeFeatures() {
 		overview.New(deps, m.status, func() []feature.Feature { return m.features.all }, m.mayCall),
 		erasures.New(deps, func() []feature.Feature { return m.features.all }),
 		watch.New(deps, m.mayCall),
-	}, m.admin.Features(), []feature.Feature{
+	}, m.volumes.Features(), []feature.Feature{
 		verifier.Feature(),
 		m.recovery.Feature(),
-		targets.New(deps, m.admin, logins),
+		targets.New(deps, m.volumes.Catalog, m.volumes.Creator, logins),
 		upgrade.New(deps),
 		migration.New(deps, m.d.start, verifier.VerifyAll),
 		{Problems: m.oldPeers.Problems},
-		maintenance.New(deps, m.admin),
+		maintenance.New(deps, m.volumes.Primaries),
 		relocation.New(deps),
 		paths.New(deps),
 		listeners.New(deps),
 		m.diagnosis.Feature(),
 		disks.New(deps),
-		images.New(deps, m.admin),
+		images.New(deps, m.volumes.Catalog, m.volumes.Loader),
 		snapshots.New(deps, m.volumeBackups.BackingUp),
 		allowance.New(deps),
 		gfs2,
@@ -177,7 +176,7 @@ func (m *member) makeFeatures() {
 		m.volumeBackups.Feature(),
 		schedules.New(deps, verifier, m.backups, m.volumeBackups, definer),
 		haServices,
-		shares.New(deps, m.admin, definer),
+		shares.New(deps, m.volumes.Creator, definer),
 		isns.New(deps),
 		site.New(deps, m.volumeBackups, m.recovery, definer, logins),
 	})

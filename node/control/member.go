@@ -697,7 +697,7 @@ func (m *member) acceptRenewal(r lease.Renewal) bool {
 	if ok {
 		m.raft.Learn(map[string]raftlog.Position{r.Node: r.Log})
 		m.leader.Watch(r)
-		m.admin.EmitCheckEvents(r.Node, before, r.Volumes)
+		m.volumes.Recorder.EmitCheckEvents(r.Node, before, r.Volumes)
 	}
 	return ok
 }

@@ -41,7 +41,9 @@ const (
 
 type filesystems struct {
 	feature.Deps
-	volumes *volumes.Admin
+	creator *volumes.Creator
+	editor  *volumes.Editor
+	deleter *volumes.Deleter
 	agent   *agent
 	// changing is a lock for the requests that change both a record and its volume.
 	changing chan struct{}
@@ -54,8 +56,9 @@ type filesystems struct {
 
 // New returns the feature of the control process that manages filesystems, and its interface for
 // snapshots.
-func New(deps feature.Deps, admin *volumes.Admin) (feature.Feature, feature.ManagedFilesystems) {
-	f := &filesystems{Deps: deps, volumes: admin, changing: make(chan struct{}, 1), agent: newAgent(deps.Base)}
+func New(deps feature.Deps, managers *volumes.Managers) (feature.Feature, feature.ManagedFilesystems) {
+	f := &filesystems{Deps: deps, creator: managers.Creator, editor: managers.Editor, deleter: managers.Deleter,
+		changing: make(chan struct{}, 1), agent: newAgent(deps.Base)}
 	return feature.Feature{
 		Routes:     f.routes,
 		Name:       reportKey,

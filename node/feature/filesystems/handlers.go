@@ -157,9 +157,9 @@ func (f *filesystems) create(ctx context.Context, who api.Principal, q api.Files
 		return f.request(ctx, q.Name, (*record).mountOnAllHosts, hostWarning)
 	}
 	if r.Volume == "" {
-		create := f.volumes.CreateVolume
+		create := f.creator.CreateVolume
 		if q.Reserved == nil {
-			create = f.volumes.CreateReservableVolume
+			create = f.creator.CreateReservableVolume
 		}
 		volumeWarning, err = create(ctx, who,
 			api.VolumeCreate{Name: q.Name, Size: r.Format.Size, Replicas: r.Replicas, RequestID: r.ID.String(),
@@ -174,7 +174,7 @@ func (f *filesystems) create(ctx context.Context, who api.Principal, q api.Files
 	}
 	var reserveWarning string
 	if q.Reserved == nil && r.Size == 0 { // not if the request is repeated for a finished filesystem
-		reserveWarning = f.volumes.ReserveByDefault(ctx, r.ID.String())
+		reserveWarning = f.editor.ReserveByDefault(ctx, r.ID.String())
 	}
 	return f.request(ctx, q.Name, (*record).mountOnAllHosts, hostWarning, volumeWarning, reserveWarning)
 }
@@ -254,7 +254,7 @@ func (f *filesystems) newRecord(ctx context.Context, all records, q *api.Filesys
 	if r.Logical != nil {
 		check.Logical = logicalCheck{Name: r.Logical.Name, NewSize: q.Size}
 	} else {
-		r.Replicas = cmp.Or(q.Replicas, f.volumes.FilesystemReplicas(len(c.members.Storage())))
+		r.Replicas = cmp.Or(q.Replicas, f.creator.FilesystemReplicas(len(c.members.Storage())))
 	}
 	r.Format.Size, r.Format.Journals, r.Format.Time = q.Size, len(hosts), f.Clock.Wall().Unix()
 	err = r.Format.planJournals(r.ID)
@@ -332,7 +332,7 @@ func (f *filesystems) grow(ctx context.Context, who api.Principal, req api.Named
 	case b.volume == nil:
 		grown, err = f.extendLogical(ctx, name, r, q.Size)
 	default:
-		warning, err = f.volumes.ResizeVolume(ctx, who, b.volume, q.Size)
+		warning, err = f.editor.ResizeVolume(ctx, who, b.volume, q.Size)
 	}
 	if err != nil {
 		return api.ManagedFilesystem{}, err
@@ -421,7 +421,7 @@ func (f *filesystems) remove(ctx context.Context, who api.Principal, req api.ByN
 	} else if v != nil && r.KeepVolume {
 		message += "; volume " + v.Name + " keeps its data"
 	} else if v != nil {
-		deleted, err := f.volumes.DeleteVolume(ctx, who, r.Volume)
+		deleted, err := f.deleter.DeleteVolume(ctx, who, r.Volume)
 		if err != nil {
 			return api.Done{}, err
 		}

@@ -19,9 +19,10 @@ import (
 
 type images struct {
 	feature.Deps
-	admin  *volumes.Admin
-	worker *snapdata.Client
-	relays chan struct{} // holds a token for each request that is being relayed
+	catalog *volumes.Catalog
+	loader  *volumes.Loader
+	worker  *snapdata.Client
+	relays  chan struct{} // holds a token for each request that is being relayed
 
 	admitted admissions
 
@@ -30,8 +31,9 @@ type images struct {
 }
 
 // New returns the feature.
-func New(deps feature.Deps, admin *volumes.Admin) feature.Feature {
-	m := &images{Deps: deps, admin: admin, worker: snapdata.Local(deps.Config.RunDir), relays: make(chan struct{}, maxRelays)}
+func New(deps feature.Deps, catalog *volumes.Catalog, loader *volumes.Loader) feature.Feature {
+	m := &images{Deps: deps, catalog: catalog, loader: loader,
+		worker: snapdata.Local(deps.Config.RunDir), relays: make(chan struct{}, maxRelays)}
 	return feature.Feature{
 		Routes:      m.routes,
 		Loops:       feature.Loops(m.closeAtShutdown),
@@ -54,7 +56,7 @@ func (m *images) routes(mux *httpapi.Router) {
 	httpapi.Raw(mux, api.RouteListExportAllocated, m.relayRead(jsonType, m.readAllocated))
 	httpapi.Raw(mux, api.RouteListExportChanged, m.relayRead(jsonType, m.readChanged))
 
-	httpapi.Change(mux, api.RouteBeginImport, volumes.Queued(m.admin, m.beginImport))
+	httpapi.Change(mux, api.RouteBeginImport, volumes.Queued(m.catalog, m.beginImport))
 	httpapi.Raw(mux, api.RouteWriteImport, m.relayWrite)
 	httpapi.Change(mux, api.RouteFinishImport, m.finishImport)
 	httpapi.Change(mux, api.RouteAbortImport, m.abortImport)

@@ -14,7 +14,7 @@ import (
 )
 
 func (m *images) beginImport(ctx context.Context, who api.Principal, q api.ImportCreate) (api.Volume, error) {
-	return m.admin.BeginLoad(ctx, who, q.Volume, storage.LoadImport, q.File)
+	return m.loader.BeginLoad(ctx, who, q.Volume, storage.LoadImport, q.File)
 }
 
 // importedVolume returns the volume of the import in the path, which may have finished. Only the
@@ -59,7 +59,7 @@ func (m *images) writeData(ctx context.Context, who api.Principal, req api.Impor
 func (m *images) finishImport(ctx context.Context, who api.Principal, req api.ByID) (api.Volume, error) {
 	v, err := m.importedVolume(ctx, who, req.ID)
 	if err == nil {
-		err = m.admin.FinishLoad(ctx, v.Config.UUID)
+		err = m.loader.FinishLoad(ctx, v.Config.UUID)
 	}
 	if err == nil {
 		v, err = m.importedVolume(ctx, who, req.ID)
@@ -74,7 +74,7 @@ func (m *images) finishImport(ctx context.Context, who api.Principal, req api.By
 func (m *images) abortImport(ctx context.Context, who api.Principal, req api.ByID) (api.Done, error) {
 	v, err := m.importedVolume(ctx, who, req.ID)
 	if err == nil {
-		err = m.admin.AbortLoad(ctx, v.Config.UUID)
+		err = m.loader.AbortLoad(ctx, v.Config.UUID)
 	}
 	if err != nil {
 		return api.Done{}, err

@@ -42,10 +42,11 @@ type Joins struct {
 	// RefuseLeave returns an error if another feature needs a node that leaves without --force. It may be nil.
 	RefuseLeave func(node string) error
 
-	member   Member
-	accounts *targets.Accounts
-	fences   *fencing.Fences
-	volumes  *volumes.Admin
+	member    Member
+	accounts  *targets.Accounts
+	fences    *fencing.Fences
+	primaries *volumes.Primaries
+	replicas  *volumes.Replicas
 	// admitting is held while a node is being admitted or removed.
 	admitting *sync.Mutex
 
@@ -65,8 +66,9 @@ type Joins struct {
 }
 
 // New returns the Joins of a member. Admissions share a lock with the key rotations of deps.Keys.
-func New(deps feature.Deps, member Member, accounts *targets.Accounts, fences *fencing.Fences, admin *volumes.Admin) *Joins {
-	return &Joins{Deps: deps, member: member, accounts: accounts, fences: fences, volumes: admin,
+func New(deps feature.Deps, member Member, accounts *targets.Accounts, fences *fencing.Fences,
+	primaries *volumes.Primaries, replicas *volumes.Replicas) *Joins {
+	return &Joins{Deps: deps, member: member, accounts: accounts, fences: fences, primaries: primaries, replicas: replicas,
 		admitting: deps.Keys.Admitting}
 }
 

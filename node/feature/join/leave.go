@@ -81,7 +81,7 @@ func (jo *Joins) leave(ctx context.Context, _ api.Principal, q api.Leave) (api.D
 			Message: "the cluster is dissolved; its state was moved to a subdirectory of data_dir"}, nil
 	}
 	if jo.Format() < clusterformat.LeaderDrainsLeaver { // otherwise a refused leave moves no volume
-		jo.volumes.Drain(ctx)
+		jo.primaries.Drain(ctx)
 	}
 	jo.tidyLocks(ctx)
 	// Another node must process the leave as leader, so transfer leadership first.
@@ -251,7 +251,7 @@ func (jo *Joins) Leaving(ctx context.Context, _ api.Principal, q leaveRequest) (
 		return api.Done{}, err
 	}
 	if q.Force { // this check may wait for a node that needs the lock for its admission
-		if err := jo.volumes.CheckReplicasOf(ctx, q.Node); err != nil {
+		if err := jo.replicas.CheckReplicasOf(ctx, q.Node); err != nil {
 			return api.Done{}, err
 		}
 	}
@@ -276,7 +276,7 @@ func (jo *Joins) Leaving(ctx context.Context, _ api.Principal, q leaveRequest) (
 		return api.Done{}, err
 	}
 	if q.Force {
-		if err := jo.volumes.RemoveReplicasOf(ctx, q.Node); err != nil {
+		if err := jo.replicas.RemoveReplicasOf(ctx, q.Node); err != nil {
 			return api.Done{}, err
 		}
 		if err := jo.Votes.Release(ctx, q.Node); err != nil { // the node may have regained its vote meanwhile

@@ -181,7 +181,7 @@ func (jo *Joins) detachVolumes(ctx context.Context, node string, q api.NodeRepla
 		if d.Volume == nil {
 			continue
 		}
-		if err := jo.volumes.DetachFromLostNode(ctx, d, node); err != nil {
+		if err := jo.replicas.DetachFromLostNode(ctx, d, node); err != nil {
 			e := httpapi.Error(err)
 			return nil, api.Errorf(e.Code, advice.Run("node replace %s", node), "replace node %s: %s", node, e.Message)
 		}

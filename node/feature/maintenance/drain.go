@@ -155,7 +155,7 @@ func (m *maintenance) movePrimaries(ctx context.Context) {
 		case len(to) > 0 && m.Clock.Now() < f.retry:
 			failed[v.Name] = f
 		case len(to) > 0:
-			node, err := m.volumes.StartHandover(ctx, v, to)
+			node, err := m.primaries.StartHandover(ctx, v, to)
 			if err != nil {
 				m.Log.Warn("cannot move a volume from a drained node", zap.String("volume", v.Name), zap.Error(err))
 				failed[v.Name] = failedMove{err.Error(), m.Clock.Now().Add(moveRetryDelay)}

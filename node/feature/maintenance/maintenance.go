@@ -26,7 +26,7 @@ const (
 
 type maintenance struct {
 	feature.Deps
-	volumes *volumes.Admin
+	primaries *volumes.Primaries
 
 	transfers  transferSchedule // used only by the task that transfers the leadership
 	restarting sync.Mutex       // held while the workers of a node restart
@@ -37,8 +37,8 @@ type maintenance struct {
 }
 
 // New returns the maintenance feature of the control process.
-func New(deps feature.Deps, admin *volumes.Admin) feature.Feature {
-	m := &maintenance{Deps: deps, volumes: admin}
+func New(deps feature.Deps, primaries *volumes.Primaries) feature.Feature {
+	m := &maintenance{Deps: deps, primaries: primaries}
 	return feature.Feature{
 		Routes: m.routes,
 		LeaderTasks: []leader.Task{

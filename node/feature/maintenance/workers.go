@@ -206,7 +206,7 @@ func (m *maintenance) handOver(ctx context.Context, t *topology, moves []*storag
 	defer cancel()
 	for _, v := range moves {
 		nodes, _ := t.destinations(v)
-		to, err := m.volumes.StartHandover(ctx, v, nodes)
+		to, err := m.primaries.StartHandover(ctx, v, nodes)
 		if err != nil {
 			return fmt.Errorf("hand over volume %s: %w", v.Name, err)
 		}

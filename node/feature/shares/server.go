@@ -74,8 +74,8 @@ func (f *shares) createServer(ctx context.Context, who api.Principal, st *servic
 	if q.Volume != "" {
 		return redundancyWarning(f.Storage().FindVolume(q.Volume)), f.services.Add(ctx, add)
 	}
-	warning, err := f.volumes.CreateVolume(ctx, who, api.VolumeCreate{Name: add.Name, Size: q.Size, RequestID: add.RequestID,
-		Replicas: cmp.Or(q.Replicas, f.volumes.FilesystemReplicas(len(f.View(ctx).Members.Storage())))})
+	warning, err := f.creator.CreateVolume(ctx, who, api.VolumeCreate{Name: add.Name, Size: q.Size, RequestID: add.RequestID,
+		Replicas: cmp.Or(q.Replicas, f.creator.FilesystemReplicas(len(f.View(ctx).Members.Storage())))})
 	if err != nil {
 		return "", err
 	}

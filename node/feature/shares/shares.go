@@ -27,7 +27,7 @@ const (
 
 type shares struct {
 	feature.Deps
-	volumes  *volumes.Admin
+	creator  *volumes.Creator
 	services services.Definer
 	changing chan struct{} // a lock for the requests that change records
 	// lastVersionError keeps advanceVersions from logging the same error in each round.
@@ -37,8 +37,8 @@ type shares struct {
 }
 
 // New returns the feature of the control process that manages shares.
-func New(deps feature.Deps, admin *volumes.Admin, definer services.Definer) feature.Feature {
-	f := &shares{Deps: deps, volumes: admin, services: definer, changing: make(chan struct{}, 1), reserved: map[string]uint64{}}
+func New(deps feature.Deps, creator *volumes.Creator, definer services.Definer) feature.Feature {
+	f := &shares{Deps: deps, creator: creator, services: definer, changing: make(chan struct{}, 1), reserved: map[string]uint64{}}
 	return f.withHealth(feature.Feature{
 		Routes: f.routes,
 		LeaderTasks: []leader.Task{

@@ -90,7 +90,7 @@ func (f *shares) advanceVersions(ctx context.Context) {
 
 func (f *shares) createView(ctx context.Context, p version) error {
 	self := api.Principal{Kind: api.KindRoot, Name: f.Self().Node, Role: api.RoleAdmin}
-	_, err := f.volumes.CreateVolume(ctx, self,
+	_, err := f.creator.CreateVolume(ctx, self,
 		api.VolumeCreate{Name: p.Volume, Source: &p.source, Replicas: p.replicas, MinReplicas: 1})
 	return err
 }

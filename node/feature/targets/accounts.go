@@ -29,9 +29,11 @@ import (
 // Accounts serves the API for accounts and node secrets.
 type Accounts struct {
 	localnode.Base
-	ID     *identity.Keeper
-	Keys   *keyring.Ring
-	Admin  *volumes.Admin
+	ID      *identity.Keeper
+	Keys    *keyring.Ring
+	Catalog *volumes.Catalog
+	// Settle is feature.Deps.Settle.
+	Settle func(ctx context.Context, index uint64)
 	Logins *Logins
 	View   func(ctx context.Context) status.View
 	BootID string // of the running kernel
@@ -127,7 +129,7 @@ func (ac *Accounts) accountCreate(ctx context.Context, _ api.Principal, q api.Ac
 	if err != nil {
 		return api.Account{}, err
 	}
-	ac.Admin.Settle(ctx, res.Index)
+	ac.Settle(ctx, res.Index)
 	warning := ""
 	if len(q.Secret) < recommendedSecret {
 		warning = fmt.Sprintf("the secret of account %s has only %d bytes; 12 to 16 are recommended, "+
@@ -229,7 +231,7 @@ func (ac *Accounts) accountBind(ctx context.Context, _ api.Principal, q api.Acco
 	}
 	var err error
 	if q.Target != "discovery" {
-		if iqn, err = ac.Admin.TargetIQN(q.Target); err != nil {
+		if iqn, err = ac.Catalog.TargetIQN(q.Target); err != nil {
 			return api.Account{}, err
 		}
 	}

@@ -21,7 +21,7 @@ func (ex *exports) parseACLChange(q *api.ACLChange) (iqn string, e admission.Edi
 	if q.Add.Closed {
 		return "", e, api.Errorf(api.CodeUsage, "", "change an ACL: a request cannot set the field closed")
 	}
-	if iqn, err = ex.admin.TargetIQN(q.Target); err != nil {
+	if iqn, err = ex.catalog.TargetIQN(q.Target); err != nil {
 		return "", e, err
 	}
 	canonical := func(a api.ACL) (storage.ACL, error) {

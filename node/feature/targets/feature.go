@@ -18,14 +18,15 @@ import (
 // exports serves the API for targets, LUNs, access lists, portals and reservations.
 type exports struct {
 	feature.Deps
-	admin  *volumes.Admin
-	logins *Logins
+	catalog *volumes.Catalog
+	creator *volumes.Creator
+	logins  *Logins
 }
 
 // New returns the feature that manages targets, LUNs, access lists, portals and reservations.
 // Changes to targets and LUNs share the request queue of admin.
-func New(deps feature.Deps, admin *volumes.Admin, logins *Logins) feature.Feature {
-	ex := &exports{Deps: deps, admin: admin, logins: logins}
+func New(deps feature.Deps, catalog *volumes.Catalog, creator *volumes.Creator, logins *Logins) feature.Feature {
+	ex := &exports{Deps: deps, catalog: catalog, creator: creator, logins: logins}
 	return feature.Feature{
 		Routes:         ex.routes,
 		LeaderTasks:    []leader.Task{deps.InfrequentTask("record floating portals", ex.recordPortals)},

@@ -12,7 +12,7 @@ import (
 )
 
 func (ex *exports) lunDelete(ctx context.Context, _ api.Principal, req api.OfLUN[api.None]) (api.Done, error) {
-	iqn, err := ex.admin.TargetIQN(req.IQN)
+	iqn, err := ex.catalog.TargetIQN(req.IQN)
 	if err != nil {
 		return api.Done{}, err
 	}
@@ -27,7 +27,7 @@ func (ex *exports) lunDelete(ctx context.Context, _ api.Principal, req api.OfLUN
 
 func (ex *exports) lunSet(ctx context.Context, _ api.Principal, req api.OfLUN[api.LUNSet]) (api.LUN, error) {
 	q := req.Body
-	iqn, err := ex.admin.TargetIQN(req.IQN)
+	iqn, err := ex.catalog.TargetIQN(req.IQN)
 	if err != nil {
 		return api.LUN{}, err
 	}
@@ -43,7 +43,7 @@ func (ex *exports) lunSet(ctx context.Context, _ api.Principal, req api.OfLUN[ap
 	ex.Settle(ctx, res.Index)
 	shown, err := status.LUN(ex.View(ctx), iqn, n)
 	if l, ok := res.Value.(storage.LUN); ok && q.ReadOnly != nil {
-		shown.Warning = ex.admin.SecondWriterWarning(l)
+		shown.Warning = ex.catalog.SecondWriterWarning(l)
 	}
 	return shown, err
 }

@@ -93,7 +93,7 @@ func (ac *Accounts) nodeSecretSet(ctx context.Context, _ api.Principal, q api.No
 		}
 		changed = append(changed, x.Name)
 	}
-	ac.Admin.Settle(ctx, last.Index)
+	ac.Settle(ctx, last.Index)
 	msg := "nothing was changed: the nodes already have this setting"
 	if names := strings.Join(changed, ", "); names != "" {
 		msg = "per-node CHAP is off for " + names +

@@ -64,7 +64,7 @@ func (ex *exports) targetCreate(ctx context.Context, _ api.Principal, q api.Targ
 }
 
 func (ex *exports) targetDelete(ctx context.Context, _ api.Principal, req api.TargetDelete) (api.Done, error) {
-	iqn, err := ex.admin.TargetIQN(req.IQN)
+	iqn, err := ex.catalog.TargetIQN(req.IQN)
 	if err != nil {
 		return api.Done{}, err
 	}
@@ -79,14 +79,14 @@ func (ex *exports) targetRoutes(mux *httpapi.Router) {
 	httpapi.Read(mux, api.RouteGetTarget, func(ctx context.Context, _ api.Principal, req api.OfTarget[api.None]) (api.Target, error) {
 		return status.Target(ex.View(ctx), req.IQN)
 	})
-	httpapi.Change(mux, api.RouteCreateTarget, volumes.Queued(ex.admin, ex.targetCreate))
-	httpapi.Change(mux, api.RouteDeleteTarget, volumes.Queued(ex.admin, ex.targetDelete))
+	httpapi.Change(mux, api.RouteCreateTarget, volumes.Queued(ex.catalog, ex.targetCreate))
+	httpapi.Change(mux, api.RouteDeleteTarget, volumes.Queued(ex.catalog, ex.targetDelete))
 	httpapi.Change(mux, api.RouteSetTarget, ex.targetSet)
-	httpapi.Dispatch(mux, api.RouteChangeACL, ex.placeACLChange, volumes.Queued(ex.admin, ex.aclChange))
+	httpapi.Dispatch(mux, api.RouteChangeACL, ex.placeACLChange, volumes.Queued(ex.catalog, ex.aclChange))
 
 	feature.ReadList(ex.View, mux, api.RouteListLUNs, "LUNList", status.LUNs)
-	httpapi.Change(mux, api.RouteCreateLUN, volumes.Queued(ex.admin, ex.admin.CreateLUN))
-	httpapi.Change(mux, api.RouteDeleteLUN, volumes.Queued(ex.admin, ex.lunDelete))
+	httpapi.Change(mux, api.RouteCreateLUN, volumes.Queued(ex.catalog, ex.creator.CreateLUN))
+	httpapi.Change(mux, api.RouteDeleteLUN, volumes.Queued(ex.catalog, ex.lunDelete))
 	httpapi.Change(mux, api.RouteSetLUN, ex.lunSet)
 }
 
@@ -98,7 +98,7 @@ func (ex *exports) clusterName() (name string) {
 
 func (ex *exports) targetSet(ctx context.Context, _ api.Principal, req api.OfTarget[api.TargetSet]) (api.Target, error) {
 	q := req.Body
-	iqn, err := ex.admin.TargetIQN(req.IQN)
+	iqn, err := ex.catalog.TargetIQN(req.IQN)
 	if err != nil {
 		return api.Target{}, err
 	}

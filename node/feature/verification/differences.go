@@ -13,7 +13,7 @@ import (
 // recordDifferences commits the differences between replicas that the primaries report.
 func (m *Verifier) recordDifferences(ctx context.Context) {
 	_, err := policy.Differences.Update(ctx, m.Host, func(all *map[string]status.Difference) error {
-		p := m.ReplicaView()
+		p := m.catalog.ReplicaView()
 		p.Differences = *all
 		next := map[string]status.Difference{}
 		for id, v := range p.Storage.Volumes {

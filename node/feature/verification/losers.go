@@ -31,21 +31,21 @@ func (m *Verifier) setLosersAside(ctx context.Context, v *storage.Volume, winner
 	if x := m.Table.Leases()[v.Config.Primary].Report(id); x != nil && x.Replica != nil && x.Replica.Verify.State == "running" {
 		return nil, nil, api.Errorf(api.CodeConflict, show, "a replica comparison of volume %s is already running", v.Name)
 	}
-	if err := m.HandOverToWinner(ctx, v, winner, force); err != nil {
+	if err := m.primaries.HandOverToWinner(ctx, v, winner, force); err != nil {
 		return nil, nil, err
 	}
 	losers := slices.DeleteFunc(slices.Clone(v.Config.ISR), func(n string) bool { return n == winner })
 	ctx, cancel := context.WithTimeout(ctx, loserTimeout)
 	defer cancel()
 	for _, node := range losers {
-		before, err := m.RequestSetAside(ctx, node, ipc.SetAsideBegin, id)
+		before, err := m.stores.RequestSetAside(ctx, node, ipc.SetAsideBegin, id)
 		if err != nil {
 			return nil, nil, err
 		}
 		isNew := func(s ipc.SetAside) bool {
 			return s.Volume == id && !slices.ContainsFunc(before, func(b ipc.SetAside) bool { return b.ID == s.ID })
 		}
-		for now := before; !slices.ContainsFunc(now, isNew); now, _ = m.RequestSetAside(ctx, node, ipc.SetAsideList, "") {
+		for now := before; !slices.ContainsFunc(now, isNew); now, _ = m.stores.RequestSetAside(ctx, node, ipc.SetAsideList, "") {
 			if m.Clock.Sleep(ctx, 50*time.Millisecond) != nil {
 				return nil, nil, api.Errorf(api.CodeTimeout, show,
 					"node %s did not set its replica of volume %s aside in time, and that replica was not overwritten", node, v.Name)

@@ -33,7 +33,7 @@ var dueVerifications = setting.Key[map[string]dueVerification]{Name: "volumes.ve
 // VerifyAll queues a comparison of the replicas of every replicated volume, and returns their number.
 func (m *Verifier) VerifyAll(ctx context.Context, reason string) (int, error) {
 	var ids []string
-	for id, v := range m.ReplicaView().Storage.Volumes {
+	for id, v := range m.catalog.ReplicaView().Storage.Volumes {
 		if len(v.Config.Members()) > 1 {
 			ids = append(ids, id)
 		}
@@ -89,7 +89,7 @@ func (m *Verifier) runDueVerifications(ctx context.Context) {
 	if due, _ := dueVerifications.Get(m.Host); len(due) == 0 {
 		return
 	}
-	p, busy := m.ReplicaView(), false
+	p, busy := m.catalog.ReplicaView(), false
 	due, err := dueVerifications.Update(ctx, m.Host, func(all *map[string]dueVerification) error {
 		maps.DeleteFunc(*all, func(id string, d dueVerification) bool {
 			running, done := d.progress(p, p.Storage.Volumes[id])
@@ -137,7 +137,7 @@ func (m *Verifier) noteComparison(ctx context.Context, v *storage.Volume, s *api
 		switch d, queued := (*all)[id]; {
 		case stopped && d.Automatic && d.Began.Equal(s.Began):
 			delete(*all, id)
-		case queued && !stopped && readyToVerify(m.ReplicaView(), v):
+		case queued && !stopped && readyToVerify(m.catalog.ReplicaView(), v):
 			(*all)[id] = dueVerification{Reason: d.Reason, Began: s.Began, Epoch: v.Config.Epoch, Automatic: automatic}
 		}
 		return nil

@@ -58,7 +58,7 @@ func (m *Verifier) volumeVerify(ctx context.Context, who api.Principal, v *stora
 		if err := who.Require(api.RoleAdmin, "overwrite replicas with the one on "+q.From); err != nil {
 			return api.Done{}, err
 		}
-		v = m.AwaitReports(ctx, v)
+		v = m.catalog.AwaitReports(ctx, v)
 	}
 	show := advice.Run("volume status %s", v.Name)
 	stopping := q.Stop && m.reportedScrub(v, ipc.Scrub{UUID: v.Config.UUID, Copies: true}).State == "running"

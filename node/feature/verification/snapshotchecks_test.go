@@ -27,7 +27,8 @@ func TestVerifyWaitsForItsOwnSnapshotCheck(t *testing.T) {
 	localnodetest.Must(t, h.Raft, members.ReportFormat{Node: "n1", Format: machines.Format})
 	localnodetest.Must(t, h.Raft, settings.Activate{Format: machines.Format})
 	id := localnodetest.Volume(t, h.Raft, "n1")
-	m := New(&volumes.Admin{Deps: feature.Deps{Base: h.Base(), Table: lease.NewTable(detect.Default(2*time.Second), clock)}})
+	deps := feature.Deps{Base: h.Base(), Table: lease.NewTable(detect.Default(2*time.Second), clock)}
+	m := New(deps, volumes.New(deps))
 	localnodetest.Must(t, h.Raft, storage.SnapshotCreate{Request: "s", Name: "s", Volumes: []string{id}, Purpose: storage.ForUser})
 	localnodetest.Must(t, h.Raft, storage.SnapshotTaken{UUID: id, ID: m.Storage().Volumes[id].Snapshots[0].ID,
 		Cuts: map[string]storage.SnapshotCut{id: {Nodes: []string{"n1"}, Size: 1 << 20}}})

@@ -68,7 +68,7 @@ func (u unverifiedByNode) keeper() string {
 // volume whose blocks were accepted without a comparison of its replicas.
 func (m *Verifier) recordUnverified(ctx context.Context) {
 	_, err := unverifiedBlocks.Update(ctx, m.Host, func(all *map[string]unverifiedByNode) error {
-		p, next := m.ReplicaView(), map[string]unverifiedByNode{}
+		p, next := m.catalog.ReplicaView(), map[string]unverifiedByNode{}
 		var uncompared []string
 		for id, v := range p.Storage.Volumes {
 			reported := reportedUnverified(p, v)
@@ -146,7 +146,7 @@ func (m *Verifier) acceptUnverified(ctx context.Context, who api.Principal, v *s
 	}
 	id := v.Config.UUID
 	recorded, _ := unverifiedBlocks.Get(m.Host) // Update reports the error
-	reported := reportedUnverified(m.ReplicaView(), v)
+	reported := reportedUnverified(m.catalog.ReplicaView(), v)
 	all := recorded[id].with(reported)
 	if all.keeper() != "" {
 		if err := who.Require(api.RoleAdmin, "discard a version of the blocks of volume "+v.Name); err != nil {
@@ -200,7 +200,7 @@ func (m *Verifier) checkKeptRestorable(ctx context.Context, v *storage.Volume, a
 		return api.Errorf(api.CodeConflict, advice.Run("volume show %s", v.Name),
 			"cannot restore the kept blocks of volume %s while it is being loaded or rolled back", v.Name)
 	}
-	host, err := m.LoggedInHost(ctx, v, "restore the kept blocks of volume "+v.Name)
+	host, err := m.catalog.LoggedInHost(ctx, v, "restore the kept blocks of volume "+v.Name)
 	if err == nil && host != "" {
 		return api.Errorf(api.CodeRefused, "clusteradm session list",
 			"cannot restore the kept blocks of volume %s while %s is logged in to its target", v.Name, host)

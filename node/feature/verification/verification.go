@@ -12,20 +12,26 @@ import (
 
 // Verifier holds the state that the handlers and the leader tasks share.
 type Verifier struct {
-	*volumes.Admin
+	feature.Deps
+	catalog   *volumes.Catalog
+	stores    *volumes.Stores
+	primaries *volumes.Primaries
+
 	// verifying is held while a comparison of a volume with a queued verification is started or stopped.
 	verifying volumes.Mutex
 }
 
 // New returns the Verifier of a member.
-func New(admin *volumes.Admin) *Verifier { return &Verifier{Admin: admin} }
+func New(deps feature.Deps, managers *volumes.Managers) *Verifier {
+	return &Verifier{Deps: deps, catalog: managers.Catalog, stores: managers.Stores, primaries: managers.Primaries}
+}
 
 // Feature returns the routes, the leader tasks and the status entries.
 func (m *Verifier) Feature() feature.Feature {
 	return feature.Feature{
 		Routes: func(mux *httpapi.Router) {
-			httpapi.Change(mux, api.RouteVerifyVolume, volumes.OfVolume(m.Admin, m.volumeVerify))
-			httpapi.Change(mux, api.RouteScrubVolume, volumes.OfVolume(m.Admin, m.volumeScrub))
+			httpapi.Change(mux, api.RouteVerifyVolume, volumes.OfVolume(m.catalog, m.volumeVerify))
+			httpapi.Change(mux, api.RouteScrubVolume, volumes.OfVolume(m.catalog, m.volumeScrub))
 			httpapi.Direct(mux, routeScrub, m.scrubHandler)
 		},
 		Problems: m.unverifiedProblems,

@@ -269,7 +269,7 @@ func (b *Backups) checkInPlace(ctx context.Context, p *inPlace, original repo.Vo
 			return err
 		}
 	}
-	return b.admin.CheckReplace(ctx, c, original.Size, original.BlockSize)
+	return b.loader.CheckReplace(ctx, c, original.Size, original.BlockSize)
 }
 
 // filledVolume returns the volume that an earlier job has filled for the same restore, or nil. Only such
@@ -321,7 +321,7 @@ func (r *runner) takeIdentity(ctx context.Context, v *storage.Volume) (outcome, 
 				"volume %s was not replaced, because %s of the backup could not be read; the rest is kept as volume %s",
 				j.Volume, status.Bytes(j.Loss.Bytes), v.Name)
 		}
-		if err := r.admin.Replace(ctx, *j.Replace); err != nil {
+		if err := r.loader.Replace(ctx, *j.Replace); err != nil {
 			return outcome{}, r.explainRefusal(err)
 		}
 	}
@@ -333,7 +333,7 @@ func (r *runner) takeIdentity(ctx context.Context, v *storage.Volume) (outcome, 
 	if v.Loading != nil && v.Loading.Damaged {
 		text += "; the ranges that could not be read may hold older data or zeroes"
 	}
-	return outcome{text: text}, corejob.Temporary(r.admin.FinishReplace(ctx, *j.Replace))
+	return outcome{text: text}, corejob.Temporary(r.loader.FinishReplace(ctx, *j.Replace))
 }
 
 // repetition returns the command that repeats a restore in place.

@@ -40,7 +40,7 @@ func TestSavesAndWrappingWaitForUpgradeRun(t *testing.T) {
 		must(t, err)
 		localnodetest.Must(t, h.Raft, settings.Set{Key: repositoryPrefix + r.Name, Value: string(value)})
 	}
-	b := New(feature.Deps{Base: h.Base()}, nil)
+	b := New(feature.Deps{Base: h.Base()}, nil, nil)
 	expect := func(when, report string, saves bool, wantWrapped, wantAdvice string) {
 		t.Helper()
 		var wrapped, advised []string

@@ -126,21 +126,21 @@ func (b *Backups) createTarget(ctx context.Context, who api.Principal, j *job, q
 		return v, err
 	}
 	// A setting that cannot be applied must not prevent the recovery of the data.
-	v.Warning = advice.JoinWarnings(v.Warning, b.admin.ApplySettings(ctx, v.UUID, settings))
+	v.Warning = advice.JoinWarnings(v.Warning, b.editor.ApplySettings(ctx, v.UUID, settings))
 	return v, nil
 }
 
 // beginLoad creates the volume of a restore. If the imported identity of the original is not available,
 // for example because the original still exists, the volume gets a generated one.
 func (b *Backups) beginLoad(ctx context.Context, who api.Principal, q api.VolumeCreate, source volumes.RestoreSource) (api.Volume, error) {
-	v, refusal := b.admin.BeginRestore(ctx, who, q, source)
+	v, refusal := b.loader.BeginRestore(ctx, who, q, source)
 	if q.WWID == "" {
 		return v, refusal
 	}
 	var err error
 	if refusal != nil {
 		q.WWID, q.Serial = "", ""
-		v, err = b.admin.BeginRestore(ctx, who, q, source)
+		v, err = b.loader.BeginRestore(ctx, who, q, source)
 	}
 	note := "the volume has the WWID " + v.WWID + " of the original, so no host may see both"
 	if v.WWID == "" && refusal != nil {
@@ -158,7 +158,7 @@ func (b *Backups) discardTarget(ctx context.Context, j *job) error {
 	defer cancel()
 	for id, v := range b.Storage().Volumes {
 		if v.Request == j.targetRequest() && v.Loading != nil && v.Loading.State == storage.LoadFilling {
-			return b.admin.AbortLoad(ctx, id)
+			return b.loader.AbortLoad(ctx, id)
 		}
 	}
 	return nil
@@ -213,5 +213,5 @@ func (r *runner) runRestore(ctx context.Context) (outcome, error) {
 	}
 	// After an error, the next attempt finds out whether the filled volume is lost.
 	return outcome{text: fmt.Sprintf("restored backup %s as volume %s", j.Backup, v.Name)},
-		corejob.Temporary(r.admin.FinishLoad(ctx, j.Target))
+		corejob.Temporary(r.loader.FinishLoad(ctx, j.Target))
 }

@@ -33,7 +33,8 @@ type Backups struct {
 	// HoldsBackups reports whether a schedule must not delete backups of the volume with the given UUID now.
 	HoldsBackups func(schedule, uuid string) bool
 
-	admin     *volumes.Admin
+	loader    *volumes.Loader
+	editor    *volumes.Editor
 	jobs      *corejob.Runner
 	processes processes
 	cache     stateCache
@@ -48,8 +49,8 @@ type Backups struct {
 }
 
 // New returns the backups of a control process.
-func New(deps feature.Deps, admin *volumes.Admin) *Backups {
-	return &Backups{Deps: deps, admin: admin, slots: map[slotKey]chan struct{}{},
+func New(deps feature.Deps, loader *volumes.Loader, editor *volumes.Editor) *Backups {
+	return &Backups{Deps: deps, loader: loader, editor: editor, slots: map[slotKey]chan struct{}{},
 		keyCommand: &keyCommand{Command: volumekey.Command{Line: deps.Config.Storage.KeyCommand, Clock: deps.Clock}},
 		RunSnapshots: func() (func(*storage.Snapshot) bool, error) {
 			return func(*storage.Snapshot) bool { return false }, nil

@@ -32,9 +32,9 @@ func (m *Recovery) allStrays(ctx context.Context) (out map[string]map[string]bac
 	out = map[string]map[string]backup.Stray{}
 	var mu sync.Mutex
 	var wg sync.WaitGroup
-	for _, p := range m.StoragePeers() {
+	for _, p := range m.stores.StoragePeers() {
 		wg.Go(func() {
-			s, err := m.StraysOn(ctx, p)
+			s, err := m.stores.StraysOn(ctx, p)
 			mu.Lock()
 			defer mu.Unlock()
 			if err != nil {
@@ -113,8 +113,8 @@ func (m *Recovery) volumeAdopt(ctx context.Context, who api.Principal, req api.N
 	if q.RequestID == "" {
 		q.RequestID = uuid.NewString()
 	}
-	if id := m.VolumeOfRequest(q.RequestID); id != "" {
-		return m.RecoveredVolume(ctx, id)
+	if id := m.catalog.VolumeOfRequest(q.RequestID); id != "" {
+		return m.catalog.RecoveredVolume(ctx, id)
 	}
 	m.adopting.Lock()
 	unlock := sync.OnceFunc(m.adopting.Unlock)
@@ -154,7 +154,7 @@ func (m *Recovery) volumeAdopt(ctx context.Context, who api.Principal, req api.N
 	if label.Loading != "" {
 		nv.Loading = &storage.Loading{Kind: label.Loading, State: storage.LoadInterrupted}
 	}
-	if m.TenantExists(settings.Owner) {
+	if m.catalog.TenantExists(settings.Owner) {
 		nv.Owner = settings.Owner
 	}
 	if storage.CheckLabels(settings.Labels) == nil {
@@ -163,7 +163,7 @@ func (m *Recovery) volumeAdopt(ctx context.Context, who api.Principal, req api.N
 	adopt := storage.VolumeAdopt{Request: q.RequestID, Epoch: c.Epoch, Volume: nv}
 	// Only a label that shows a host proves that a host token could attach the volume (SAFETY §4.23).
 	adopt.Protected = m.Format() >= clusterformat.Recovery && (wasSetAside || l.rival != "" || label.State == nil || len(label.State.Hosts) == 0)
-	if err := m.RecordAdoption(ctx, who, adopt); err != nil {
+	if err := m.creator.RecordAdoption(ctx, who, adopt); err != nil {
 		return api.Volume{}, err
 	}
 	unlock()
@@ -171,11 +171,11 @@ func (m *Recovery) volumeAdopt(ctx context.Context, who api.Principal, req api.N
 		map[string]any{"volume": nv.Name, "uuid": l.UUID})
 	if v := m.Storage().Volumes[l.UUID]; v != nil {
 		facts := storage.ReplicaFacts{Size: c.Size, Label: label.State}.WithoutRollback()
-		if _, err := m.RebuildRecord(ctx, v, storage.OnAdopt, facts); err != nil {
+		if _, err := m.recorder.RebuildRecord(ctx, v, storage.OnAdopt, facts); err != nil {
 			return api.Volume{}, err
 		}
 	}
-	a, err := m.RecoveredVolume(ctx, l.UUID)
+	a, err := m.catalog.RecoveredVolume(ctx, l.UUID)
 	if nv.Owner != label.Owner {
 		a.Warning = advice.JoinWarnings(a.Warning, "the volume now has no tenant, because its tenant "+label.Owner+" does not exist")
 	}
@@ -194,7 +194,7 @@ func (m *Recovery) volumeAdopt(ctx context.Context, who api.Principal, req api.N
 // the volume, or empty to keep the old name.
 func (m *Recovery) findLost(ctx context.Context, name, as string) (*Lost, error) {
 	strays, silent := m.allStrays(ctx)
-	if node := m.NodeWithoutDisk(); node != "" {
+	if node := m.stores.NodeWithoutDisk(); node != "" {
 		return nil, api.Errorf(api.CodeRefused, "clusteradm status",
 			"adopt %s: the data disk of %s is not mounted, and may have the newest replica; mount it first", name, node)
 	}

@@ -38,7 +38,7 @@ func (m *Recovery) exchange(ctx context.Context, who api.Principal, req api.Name
 	if err := m.prepareSpare(ctx, who, old, &c); err != nil {
 		return api.Done{}, err
 	}
-	if err := m.Replace(ctx, c); err != nil {
+	if err := m.loader.Replace(ctx, c); err != nil {
 		return api.Done{}, err
 	}
 	return m.finishExchange(ctx, id)
@@ -52,7 +52,7 @@ func (m *Recovery) prepareSpare(ctx context.Context, who api.Principal, old *sto
 	if err != nil {
 		return err
 	}
-	if err := m.CheckReplace(ctx, c, max(size, x.size), old.Config.BlockSize); err != nil {
+	if err := m.loader.CheckReplace(ctx, c, max(size, x.size), old.Config.BlockSize); err != nil {
 		return err
 	}
 	nodes := &storage.Volume{Name: old.Name}
@@ -62,7 +62,7 @@ func (m *Recovery) prepareSpare(ctx context.Context, who api.Principal, old *sto
 	}
 	switch x.CopyStep {
 	case api.StepUndelete:
-		err = m.Undelete(ctx, who, id, temporaryName(old, id))
+		err = m.deleter.Undelete(ctx, who, id, temporaryName(old, id))
 	case api.StepAdopt:
 		_, err = m.volumeAdopt(ctx, who, api.Named[api.VolumeAdopt]{Name: id, Body: api.VolumeAdopt{As: temporaryName(old, id)}})
 	default: // it is a volume already
@@ -70,16 +70,16 @@ func (m *Recovery) prepareSpare(ctx context.Context, who api.Principal, old *sto
 	if err != nil {
 		return err
 	}
-	m.AwaitServed(ctx, id)
+	m.catalog.AwaitServed(ctx, id)
 	v := m.Storage().Volumes[id]
 	switch {
 	case v == nil:
 		return status.VolumeNotFound(id)
-	case v.Unproven() || !m.Served(id, v.Config.Primary):
+	case v.Unproven() || !m.catalog.Served(id, v.Config.Primary):
 		return api.Errorf(api.CodeConflict, advice.Run("volume status %s", v.Name)+"; then "+recovery.Command(old.Name, id),
 			"volume %s is unchanged, because the spare copy, which is now volume %s, is not served yet", old.Name, v.Name)
 	case v.Config.Size < size:
-		_, err = m.ResizeVolume(ctx, who, v, size)
+		_, err = m.editor.ResizeVolume(ctx, who, v, size)
 	}
 	return err
 }
@@ -118,7 +118,7 @@ func (m *Recovery) finishExchange(ctx context.Context, id string) (api.Done, err
 	if v == nil || kept == nil {
 		return api.Done{}, api.Errorf(api.CodeNotFound, "clusteradm volume recover", "spare copy %q not found", id)
 	}
-	if err := m.FinishReplace(ctx, storage.VolumeReplace{Old: kept.Config.UUID, Name: v.Name, Kept: storage.Replacement{By: id}}); err != nil {
+	if err := m.loader.FinishReplace(ctx, storage.VolumeReplace{Old: kept.Config.UUID, Name: v.Name, Kept: storage.Replacement{By: id}}); err != nil {
 		return api.Done{}, err
 	}
 	text := fmt.Sprintf("volume %s continues from the spare copy, with its WWID and its LUNs; its previous contents are kept as volume %s, "+

@@ -58,7 +58,7 @@ func (m *Recovery) volumeForce(ctx context.Context, who api.Principal, v *storag
 			return m.exchange(ctx, who, api.Named[api.VolumeRecover]{Name: v.Name, Body: api.VolumeRecover{From: spare, Force: q.Force}})
 		}
 		giveUp := strings.FieldsFunc(q.GiveUp, func(c rune) bool { return c == ',' || c == ' ' })
-		if err := m.Assess(v).MayContinue(q.Node, giveUp); err != nil {
+		if err := m.catalog.Assess(v).MayContinue(q.Node, giveUp); err != nil {
 			return api.Done{}, err
 		}
 		nv, done, err := m.resumeWithSurvivors(ctx, v, q.Node, giveUp)
@@ -72,7 +72,7 @@ func (m *Recovery) volumeForce(ctx context.Context, who api.Principal, v *storag
 				map[string]any{"volume": v.Name, "node": q.Node, "operator": q.Operator, "index": nv.Changed})
 			return api.Done{APIVersion: api.Version, Index: nv.Changed, Message: done}, nil
 		}
-		if err := m.Assess(nv).MayPromote(q.Node, giveUp); err != nil {
+		if err := m.catalog.Assess(nv).MayPromote(q.Node, giveUp); err != nil {
 			return api.Done{}, err
 		}
 		approved = nv
@@ -151,7 +151,7 @@ func (m *Recovery) commitPromotion(ctx context.Context, c *storage.VolumeForce, 
 // the replicas are still waiting.
 func (m *Recovery) resumeWithSurvivors(ctx context.Context, v *storage.Volume, node string,
 	givenUp []string) (*storage.Volume, string, error) {
-	p := m.Assess(v).States()
+	p := m.catalog.Assess(v).States()
 	unnamed := slices.ContainsFunc(p.Unopened, func(n string) bool { return !slices.Contains(givenUp, n) })
 	switch {
 	case !slices.Contains(p.Waiting, node) || len(p.Able) > 0 || unnamed || v.Unproven():
@@ -165,7 +165,7 @@ func (m *Recovery) resumeWithSurvivors(ctx context.Context, v *storage.Volume, n
 	nv, done := *v, "volume "+v.Name+" continues, and no replica had to be discarded"
 	if lost := slices.Concat(p.Dead, p.Unopened); len(lost) > 0 {
 		var err error
-		nv, err = m.shrinkInSyncSet(ctx, v, m.Assess(v).WithoutLost(node, lost))
+		nv, err = m.shrinkInSyncSet(ctx, v, m.catalog.Assess(v).WithoutLost(node, lost))
 		if err != nil {
 			return v, "", err
 		}
@@ -174,13 +174,13 @@ func (m *Recovery) resumeWithSurvivors(ctx context.Context, v *storage.Volume, n
 	}
 	ctx, cancel := context.WithTimeout(ctx, resumeTimeout)
 	defer cancel()
-	if m.AwaitVolume(ctx, v.Config.UUID, func(x *storage.Volume) bool {
+	if m.catalog.AwaitVolume(ctx, v.Config.UUID, func(x *storage.Volume) bool {
 		nv = x.Clone()
-		return m.Served(x.Config.UUID, x.Config.Primary)
+		return m.catalog.Served(x.Config.UUID, x.Config.Primary)
 	}) {
 		return &nv, done, nil
 	}
-	if len(m.Assess(&nv).States().Able) > 0 { // a promotion would now be refused
+	if len(m.catalog.Assess(&nv).States().Able) > 0 { // a promotion would now be refused
 		return &nv, done + "; the replicas are still starting, so check " + advice.Run("volume status %s", v.Name), nil
 	}
 	return &nv, "", nil
@@ -203,7 +203,7 @@ func mayStillServeError(v *storage.Volume, node string) error {
 // A stuck volume whose other in-sync replicas are all dead is left as it is. The promotion itself removes
 // them, so the replica cannot serve before that is committed.
 func (m *Recovery) isolateReplica(ctx context.Context, v *storage.Volume, node string) *storage.Volume {
-	p := m.Assess(v).States()
+	p := m.catalog.Assess(v).States()
 	stuck := len(p.Able) == 0 && len(p.Silent) == 0
 	hasLivePeer := slices.ContainsFunc(v.Config.ISR, func(n string) bool { return n != node && !slices.Contains(p.Dead, n) })
 	needed := stuck && hasLivePeer || v.Unproven() && len(v.Config.ISR) > 1
@@ -227,7 +227,7 @@ func (m *Recovery) shrinkInSyncSet(ctx context.Context, v *storage.Volume, n rep
 func (m *Recovery) awaitReplicaReport(ctx context.Context, v *storage.Volume, node string) error {
 	wait, cancel := context.WithTimeout(ctx, volumes.ReportTimeout)
 	defer cancel()
-	reported := m.AwaitVolume(wait, v.Config.UUID, func(now *storage.Volume) bool {
+	reported := m.catalog.AwaitVolume(wait, v.Config.UUID, func(now *storage.Volume) bool {
 		rec, _ := m.Record(node)
 		all, r := now.Config.Members(), m.Table.Leases()[node].Report(v.Config.UUID)
 		return !rec.Active() || len(all) == 1 || !slices.Contains(all, node) || r.Shut() || r != nil && r.Replica != nil
@@ -236,7 +236,7 @@ func (m *Recovery) awaitReplicaReport(ctx context.Context, v *storage.Volume, no
 		return nil
 	}
 	id := v.Config.UUID
-	seen, err := m.ReplicasOn(ctx, node, map[string]bool{id: v.Store == ""})
+	seen, err := m.stores.ReplicasOn(ctx, node, map[string]bool{id: v.Store == ""})
 	if known := seen[id].Config; err == nil && known.InSync(node) {
 		return nil
 	}

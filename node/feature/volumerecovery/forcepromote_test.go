@@ -102,5 +102,5 @@ func TestSurvivorsThatStartSlowly(t *testing.T) {
 func threeCopies(t *testing.T, dead ...string) (*Recovery, storage.Volume, func(node string, r ipc.VolumeReport)) {
 	t.Helper()
 	deps, v, says := featuretest.ThreeReplicas(t, dead...)
-	return New(&volumes.Admin{Deps: deps}, nil), v, says
+	return New(deps, volumes.New(deps), nil), v, says
 }

@@ -159,7 +159,7 @@ func (m *Recovery) updateRestoredVolume(ctx context.Context, v *storage.Volume, 
 // promoteNewest force-promotes one replica of a restored volume. The other replicas are compared with it
 // in full, because there is no record of which blocks they are missing.
 func (m *Recovery) promoteNewest(ctx context.Context, v *storage.Volume, found recovery.Verdict, label *storage.LabelState) error {
-	v, err := m.RebuildRecord(ctx, v, storage.OnRestore, storage.ReplicaFacts{Size: found.Size, Label: label})
+	v, err := m.recorder.RebuildRecord(ctx, v, storage.OnRestore, storage.ReplicaFacts{Size: found.Size, Label: label})
 	if err != nil {
 		return err
 	}
@@ -179,7 +179,7 @@ func (m *Recovery) promoteNewest(ctx context.Context, v *storage.Volume, found r
 // withUnlistedReplica returns the UUIDs of the volumes that no replica can serve, and of which a node reports a
 // replica that the record does not list.
 func (m *Recovery) withUnlistedReplica() (out []string) {
-	p := m.ReplicaView()
+	p := m.catalog.ReplicaView()
 	for _, l := range p.Leases {
 		for _, id := range status.SetAsideReportOf(l).Unlisted {
 			if v := p.Storage.Volumes[id]; v != nil && len(p.Assess(v).States().Dead) == len(v.Config.ISR) {
@@ -194,7 +194,7 @@ func (m *Recovery) withUnlistedReplica() (out []string) {
 // it did. The next round then promotes the newest replica. silent lists the nodes that are missing from seen.
 func (m *Recovery) recordReturned(ctx context.Context, v *storage.Volume, seen map[string]recovery.Metadata, silent []string) bool {
 	verdict, returned := recovery.Returned(v, seen)
-	if !returned || len(silent) > 0 || len(m.Assess(v).States().Dead) < len(v.Config.ISR) {
+	if !returned || len(silent) > 0 || len(m.catalog.Assess(v).States().Dead) < len(v.Config.ISR) {
 		return false
 	}
 	if _, err := m.recordReplicas(ctx, v, verdict.Members, verdict.Epoch); err != nil {

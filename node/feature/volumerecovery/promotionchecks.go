@@ -81,13 +81,13 @@ func (m *Recovery) rebuildForPromotion(ctx context.Context, c *storage.VolumeFor
 	if !possible || v.Reaches() {
 		return nil // Apply reports the obstacle
 	}
-	a := m.Assess(&v)
+	a := m.catalog.Assess(&v)
 	c.Lossless, c.Detach = a.HasFlushedWrites(c.Node), a.IsOutdated(c.Node)
 	query, cancel := context.WithTimeout(ctx, volumes.ReportTimeout)
 	defer cancel()
-	seen, _ := m.ReplicasOn(query, c.Node, map[string]bool{c.UUID: v.Store == ""})
+	seen, _ := m.stores.ReplicasOn(query, c.Node, map[string]bool{c.UUID: v.Store == ""})
 	facts := seen[c.UUID].Facts()
-	now, err := m.RebuildRecord(ctx, &v, storage.OnRestore, facts)
+	now, err := m.recorder.RebuildRecord(ctx, &v, storage.OnRestore, facts)
 	if err != nil {
 		return err
 	}
@@ -118,7 +118,7 @@ func (m *Recovery) forcedLineage(ctx context.Context, v *storage.Volume, node st
 	id := v.Config.UUID
 	ctx, cancel := context.WithTimeout(ctx, 2*m.Config.Times().TTL)
 	defer cancel()
-	seen, _ := m.ReplicasOn(ctx, node, map[string]bool{id: v.Store == ""}) // without a response, all other replicas are kept
+	seen, _ := m.stores.ReplicasOn(ctx, node, map[string]bool{id: v.Store == ""}) // without a response, all other replicas are kept
 	known := seen[id].Config
 	from := known.LastInSync(node)
 	if newest {

@@ -21,8 +21,16 @@ import (
 
 // Recovery holds the state that the handlers and the leader tasks share.
 type Recovery struct {
-	*volumes.Admin
-	backups *volumebackup.Backups
+	feature.Deps
+	catalog  *volumes.Catalog
+	stores   *volumes.Stores
+	creator  *volumes.Creator
+	loader   *volumes.Loader
+	editor   *volumes.Editor
+	deleter  *volumes.Deleter
+	recorder *volumes.Recorder
+	backups  *volumebackup.Backups
+
 	// adopting is held while a lost volume is adopted or discarded.
 	adopting sync.Mutex
 	restored verdicts
@@ -34,8 +42,9 @@ type Recovery struct {
 }
 
 // New returns the Recovery of a member.
-func New(admin *volumes.Admin, backups *volumebackup.Backups) *Recovery {
-	return &Recovery{Admin: admin, backups: backups}
+func New(deps feature.Deps, managers *volumes.Managers, backups *volumebackup.Backups) *Recovery {
+	return &Recovery{Deps: deps, catalog: managers.Catalog, stores: managers.Stores, creator: managers.Creator,
+		loader: managers.Loader, editor: managers.Editor, deleter: managers.Deleter, recorder: managers.Recorder, backups: backups}
 }
 
 // Feature returns the routes, the leader tasks and the status entries.
@@ -56,10 +65,10 @@ func (m *Recovery) routes(mux *httpapi.Router) {
 	httpapi.Read(mux, api.RouteListSpareCopies, m.listSpareCopies)
 	httpapi.Read(mux, api.RouteListRecoverySources, m.listSources)
 	httpapi.Change(mux, api.RouteRecoverVolume, m.exchange)
-	httpapi.Change(mux, api.RouteForcePromote, volumes.OfVolume(m.Admin, m.volumeForce))
+	httpapi.Change(mux, api.RouteForcePromote, volumes.OfVolume(m.catalog, m.volumeForce))
 	httpapi.Read(mux, api.RouteListLostVolumes, m.listLost)
-	httpapi.Change(mux, api.RouteAdoptVolume, volumes.Queued(m.Admin, m.volumeAdopt))
-	httpapi.Change(mux, api.RouteDiscardLostVolume, volumes.Queued(m.Admin, m.volumeDiscard))
+	httpapi.Change(mux, api.RouteAdoptVolume, volumes.Queued(m.catalog, m.volumeAdopt))
+	httpapi.Change(mux, api.RouteDiscardLostVolume, volumes.Queued(m.catalog, m.volumeDiscard))
 }
 
 // Verdicts returns the findings about the restored volumes that are not served yet, by UUID.

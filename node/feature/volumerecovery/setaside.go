@@ -21,7 +21,7 @@ func (m *Recovery) setAsideReplicas(ctx context.Context) (out []api.LostVolume) 
 			continue
 		}
 		ctx, cancel := context.WithTimeout(ctx, 2*m.Config.Times().TTL)
-		all, err := m.RequestSetAside(ctx, node, ipc.SetAsideList, "")
+		all, err := m.stores.RequestSetAside(ctx, node, ipc.SetAsideList, "")
 		if cancel(); err != nil {
 			m.Log.Warn("cannot query a node for set-aside replicas", zap.String("peer", node), zap.Error(err))
 		}
@@ -68,7 +68,7 @@ func (m *Recovery) releaseSetAside(ctx context.Context, name, as string) (id str
 		return "", true, api.Errorf(api.CodeUsage, status.AdoptSetAsideCommand(s.UUID, s.Name),
 			"adopt volume: a set-aside replica becomes a volume next to %s, so it needs a new name", s.Name)
 	}
-	_, err = m.RequestSetAside(ctx, s.Replicas[0], ipc.SetAsideRelease, s.UUID)
+	_, err = m.stores.RequestSetAside(ctx, s.Replicas[0], ipc.SetAsideRelease, s.UUID)
 	return s.UUID, true, err
 }
 
@@ -85,7 +85,7 @@ func (m *Recovery) volumeDiscard(ctx context.Context, _ api.Principal, req api.B
 			"set-aside replica %q not found on any node that responded", req.Name)
 	}
 	node := s.Replicas[0]
-	if _, err := m.RequestSetAside(ctx, node, ipc.SetAsideDiscard, s.UUID); err != nil {
+	if _, err := m.stores.RequestSetAside(ctx, node, ipc.SetAsideDiscard, s.UUID); err != nil {
 		return api.Done{}, err
 	}
 	text := fmt.Sprintf("the set-aside replica of volume %s on %s was erased", s.Name, node)

@@ -60,7 +60,7 @@ func (m *Recovery) replicaSources(ctx context.Context, v *storage.Volume) (out [
 	ctx, cancel := context.WithTimeout(ctx, 2*m.Config.Times().TTL)
 	defer cancel()
 	seen, _ := m.queryReplicas(ctx, []storage.Volume{*v})
-	id, a := v.Config.UUID, m.Assess(v)
+	id, a := v.Config.UUID, m.catalog.Assess(v)
 	verdict, undecided := m.Verdicts()[id]
 	best, served := cmp.Or(verdict.Best, a.Best()), m.isServed(v)
 	for _, node := range v.Config.Members() {
@@ -126,5 +126,5 @@ func (m *Recovery) snapshotSources(v *storage.Volume) (out []api.RecoverySource)
 
 // isServed reports whether the primary of v is running, and serves the volume.
 func (m *Recovery) isServed(v *storage.Volume) bool {
-	return m.Served(v.Config.UUID, v.Config.Primary) && len(m.Assess(v).States().Able) > 0
+	return m.catalog.Served(v.Config.UUID, v.Config.Primary) && len(m.catalog.Assess(v).States().Able) > 0
 }

@@ -146,7 +146,7 @@ func (m *Recovery) listSpareCopies(ctx context.Context, _ api.Principal, _ api.N
 // setAsideInsteadOf returns the UUID of the newest complete replica of v that node has set aside, if v is down and the
 // node has no other data of it. Otherwise it returns "".
 func (m *Recovery) setAsideInsteadOf(ctx context.Context, v *storage.Volume, node string) string {
-	a := m.Assess(v)
+	a := m.catalog.Assess(v)
 	if a.WasComplete(node) || len(a.States().Dead) < len(v.Config.ISR) || m.Format() < clusterformat.Recovery {
 		return ""
 	}

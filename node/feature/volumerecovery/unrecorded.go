@@ -25,9 +25,9 @@ func (m *Recovery) queryReplicas(ctx context.Context,
 	for _, v := range volumes {
 		own[v.Config.UUID] = v.Store == ""
 	}
-	ask := m.StoragePeers()
+	ask := m.stores.StoragePeers()
 	answers := localnode.AskAll(ask, func(p localnode.Peer) (map[string]recovery.Metadata, error) {
-		return m.ReplicasOn(ctx, p.Name, own)
+		return m.stores.ReplicasOn(ctx, p.Name, own)
 	})
 	for _, p := range ask {
 		if _, ok := answers[p.Name]; !ok {
@@ -55,7 +55,7 @@ func (m *Recovery) isOverruled(ctx context.Context, v *storage.Volume, node stri
 	}
 	ctx, cancel := context.WithTimeout(ctx, 2*m.Config.Times().TTL)
 	defer cancel()
-	seen, _ := m.ReplicasOn(ctx, node, map[string]bool{v.Config.UUID: v.Store == ""}) // without a response, the record decides
+	seen, _ := m.stores.ReplicasOn(ctx, node, map[string]bool{v.Config.UUID: v.Store == ""}) // without a response, the record decides
 	return seen[v.Config.UUID].Overruled(node, &v.Config)
 }
 
@@ -72,7 +72,7 @@ func (m *Recovery) recordReplicas(ctx context.Context, v *storage.Volume, nodes 
 // because a forced quorum discarded the history in which it was created or completed. It returns
 // nil if node has no such replica, or if a recorded replica may still serve.
 func (m *Recovery) recordUnrecorded(ctx context.Context, v *storage.Volume, node string) (*storage.Volume, error) {
-	p := m.Assess(v).States()
+	p := m.catalog.Assess(v).States()
 	other := v.Config.Other(node)
 	if v.Config.InSync(node) || (other != nil || len(p.Waiting) > 0) && !v.Config.RolledBack() || len(p.Able) > 0 {
 		return nil, nil

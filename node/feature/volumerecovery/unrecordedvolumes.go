@@ -11,7 +11,7 @@ import (
 
 // findUnrecorded is a leader task that searches the nodes for volumes that have lost their record.
 func (m *Recovery) findUnrecorded(ctx context.Context) {
-	m.unrecorded.Store(new(lostVolumes(m.Strays(ctx))))
+	m.unrecorded.Store(new(lostVolumes(m.stores.Strays(ctx))))
 }
 
 // unrecordedProblems reports each volume that has data on a node but no record.

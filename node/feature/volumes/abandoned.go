@@ -23,7 +23,7 @@ func abandoned(v machines.View, x *storage.Volume) bool {
 
 // removeAbandoned finishes the removal of abandoned volumes. A node that returns erases its
 // replicas then.
-func (m *Admin) removeAbandoned(ctx context.Context) {
+func (m *Deleter) removeAbandoned(ctx context.Context) {
 	var due []storage.VolumeRemoved
 	m.Cluster().Read(func(v machines.View) {
 		for id, x := range v.Storage.Shared().Volumes {

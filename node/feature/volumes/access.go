@@ -17,7 +17,7 @@ import (
 // on the volume or on an option of the request.
 
 // TenantExists reports whether the cluster has a tenant with this name.
-func (m *Admin) TenantExists(name string) (exists bool) {
+func (m *Catalog) TenantExists(name string) (exists bool) {
 	m.Cluster().Read(func(v machines.View) { _, exists = v.Storage.Quota(name) })
 	return exists
 }
@@ -33,7 +33,7 @@ func visibleVolume(s *storage.State, who api.Principal, name string) (*storage.V
 }
 
 // findVolume returns a copy of the record that visibleVolume finds in the current state.
-func (m *Admin) findVolume(who api.Principal, name string) (storage.Volume, error) {
+func (m *Catalog) findVolume(who api.Principal, name string) (storage.Volume, error) {
 	v, err := visibleVolume(m.Storage(), who, name)
 	if err != nil {
 		return storage.Volume{}, err
@@ -63,8 +63,8 @@ func tenantFor(who api.Principal, named string) (string, error) {
 }
 
 // inheritOwner gives a copy of a tenant's volume to that tenant, if its name is one of that tenant's.
-func (m *Admin) inheritOwner(c *creation) {
-	if c.Tenant == "" && c.sourceOwner != "" && storage.CheckOwnedName(c.Name, c.sourceOwner) == nil && m.TenantExists(c.sourceOwner) {
+func (m *Creator) inheritOwner(c *creation) {
+	if c.Tenant == "" && c.sourceOwner != "" && storage.CheckOwnedName(c.Name, c.sourceOwner) == nil && m.catalog.TenantExists(c.sourceOwner) {
 		c.Tenant = c.sourceOwner
 	}
 }
@@ -87,7 +87,7 @@ const tenantRetention = 24 * time.Hour
 
 // keepFor returns how long a volume that the principal deletes can be undeleted. A tenant's
 // deletion is always reversible, so that a stolen token cannot erase data.
-func (m *Admin) keepFor(who api.Principal) *storage.Keep {
+func (m *Deleter) keepFor(who api.Principal) *storage.Keep {
 	keep := m.Lead.Retention()
 	if keep == nil && who.Tenant != "" {
 		now := m.Clock.Wall().UTC()
@@ -98,7 +98,7 @@ func (m *Admin) keepFor(who api.Principal) *storage.Keep {
 
 // explainInUse completes the error of a deletion. A deletion is refused only while the volume has
 // users, and a tenant learns the names of its own hosts only.
-func (m *Admin) explainInUse(who api.Principal, v *storage.Volume, err error) error {
+func (m *Deleter) explainInUse(who api.Principal, v *storage.Volume, err error) error {
 	refusal := *httpapi.Error(err)
 	if refusal.Code != api.CodeRefused {
 		return err
@@ -125,14 +125,14 @@ func (m *Admin) explainInUse(who api.Principal, v *storage.Volume, err error) er
 // guardLastData requires an administrator to erase the replica on node while no other in-sync
 // replica is available. Even an outdated replica may then be the last one that has the data. It does the
 // same while it is unknown which replica is correct, because the erasure would decide that.
-func (m *Admin) guardLastData(who api.Principal, v *storage.Volume, node string) error {
+func (m *Replicas) guardLastData(who api.Principal, v *storage.Volume, node string) error {
 	if !v.Made(node) {
 		return nil
 	}
 	if m.Lead.ErasureGate().Doubt(erasure.Replica(erasure.Requested, v, node, "", "")) != nil {
 		return who.Require(api.RoleAdmin, "erase a replica of volume "+v.Name+" while it is unknown which replica is correct")
 	}
-	if slices.ContainsFunc(m.Assess(v).States().Able, func(n string) bool { return n != node }) {
+	if slices.ContainsFunc(m.catalog.Assess(v).States().Able, func(n string) bool { return n != node }) {
 		return nil
 	}
 	return who.Require(api.RoleAdmin, "erase a replica of volume "+v.Name+" while no other in-sync replica is available")

@@ -15,17 +15,17 @@ import (
 const ReportTimeout = 5 * time.Second
 
 // ReplicaView returns a view that has only the leases and the storage state.
-func (m *Admin) ReplicaView() *status.View {
+func (m *Catalog) ReplicaView() *status.View {
 	return &status.View{Leases: m.Table.Leases(), Storage: m.Storage()}
 }
 
 // Assess returns the assessment of the replicas of v, according to their latest reports.
-func (m *Admin) Assess(v *storage.Volume) recovery.Assessment { return m.ReplicaView().Assess(v) }
+func (m *Catalog) Assess(v *storage.Volume) recovery.Assessment { return m.ReplicaView().Assess(v) }
 
 // refuseStuck refuses a handover or a replica removal if the volume is not served because its
 // in-sync replicas are waiting for each other or for unavailable replicas. The error explains how
 // to recover.
-func (m *Admin) refuseStuck(ctx context.Context, v *storage.Volume) error {
+func (m *Catalog) refuseStuck(ctx context.Context, v *storage.Volume) error {
 	if !m.Assess(v).States().Stuck() {
 		return nil
 	}
@@ -41,7 +41,7 @@ func (m *Admin) refuseStuck(ctx context.Context, v *storage.Volume) error {
 
 // AwaitReports waits for at most one lease period until the in-sync replicas of v have reported, and returns the
 // record as of then. A new leader would otherwise miss a difference that its predecessor has shown but not committed.
-func (m *Admin) AwaitReports(ctx context.Context, v *storage.Volume) *storage.Volume {
+func (m *Catalog) AwaitReports(ctx context.Context, v *storage.Volume) *storage.Volume {
 	ctx, cancel := context.WithTimeout(ctx, m.Config.Times().TTL)
 	defer cancel()
 	m.AwaitVolume(ctx, v.Config.UUID, func(now *storage.Volume) bool {

@@ -8,14 +8,14 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 )
 
-func (m *Admin) volumeCache(ctx context.Context, who api.Principal, v *storage.Volume, q api.VolumeCache) (api.Volume, error) {
+func (m *Editor) volumeCache(ctx context.Context, who api.Principal, v *storage.Volume, q api.VolumeCache) (api.Volume, error) {
 	return m.setSettings(ctx, who, v, api.VolumeSettings{WriteThrough: &q.WriteThrough}, "clusteradm volume cache --help")
 }
 
 // refuseLoggedIn returns an error if a host is using the volume. The write cache must not be
 // enabled for a host that has already read that there is no write cache.
-func (m *Admin) refuseLoggedIn(ctx context.Context, v *storage.Volume) error {
-	host, err := m.LoggedInHost(ctx, v, "enable the write cache of volume "+v.Name)
+func (m *Editor) refuseLoggedIn(ctx context.Context, v *storage.Volume) error {
+	host, err := m.catalog.LoggedInHost(ctx, v, "enable the write cache of volume "+v.Name)
 	if err != nil || host == "" {
 		return err
 	}
@@ -25,7 +25,7 @@ func (m *Admin) refuseLoggedIn(ctx context.Context, v *storage.Volume) error {
 }
 
 // LoggedInHost returns a host that is using the volume, or "". An error names the operation.
-func (m *Admin) LoggedInHost(ctx context.Context, v *storage.Volume, operation string) (string, error) {
+func (m *Catalog) LoggedInHost(ctx context.Context, v *storage.Volume, operation string) (string, error) {
 	p, err := m.ViewWithSessions(ctx, operation)
 	if err != nil {
 		return "", err

@@ -32,7 +32,7 @@ func TestWriteCacheNeedsCurrentSessions(t *testing.T) {
 		h := localnodetest.Lead(t, t.TempDir(), clock)
 		localnodetest.Populate(t, h.Raft)
 		id := localnodetest.Volume(t, h.Raft, "n1")
-		m := &Admin{Deps: feature.Deps{Base: h.Base(), Table: lease.NewTable(detect.Default(2*time.Second), clock)}}
+		m := feature.Deps{Base: h.Base(), Table: lease.NewTable(detect.Default(2*time.Second), clock)}
 		m.View = func(context.Context) status.View {
 			if c.stale {
 				return status.View{Storage: m.Storage(), Stale: true}
@@ -48,7 +48,7 @@ func TestWriteCacheNeedsCurrentSessions(t *testing.T) {
 		clock.Tick()
 
 		var got api.Code
-		if err := m.refuseLoggedIn(t.Context(), m.Storage().Volumes[id]); err != nil {
+		if err := New(m).Editor.refuseLoggedIn(t.Context(), m.Storage().Volumes[id]); err != nil {
 			got = api.AsError(err).Code
 		}
 		if got != c.want {

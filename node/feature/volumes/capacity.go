@@ -11,7 +11,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/feature/allowance"
 )
 
-func (m *Admin) capacity(ctx context.Context, who api.Principal, req api.CapacityQuery) (api.Capacity, error) {
+func (m *Lister) capacity(ctx context.Context, who api.Principal, req api.CapacityQuery) (api.Capacity, error) {
 	defaults, _ := policy.Defaults.Get(m.Host) // cluster defaults reports a malformed value
 	out := api.Capacity{APIVersion: api.Version, Replicas: cmp.Or(req.Replicas, defaults.Replicas, 1)}
 	if out.Replicas > maxReplicas {

@@ -28,7 +28,7 @@ import (
 const byClone = "clone"
 
 // cloneFeature returns the worker request, the leader task and the status entries of clones.
-func (m *Admin) cloneFeature() feature.Feature {
+func (m *Creator) cloneFeature() feature.Feature {
 	return feature.Feature{
 		Erasures:       func(p status.View) []erasure.Order { return leftCloneSnapshots(p.Storage, p.Now) },
 		WorkerRequests: feature.All(m.applyFilled, ipc.CloneFilled),
@@ -38,7 +38,7 @@ func (m *Admin) cloneFeature() feature.Feature {
 	}
 }
 
-func (m *Admin) applyFilled(ctx context.Context, from string, q ipc.Request) (uint64, error) {
+func (m *Creator) applyFilled(ctx context.Context, from string, q ipc.Request) (uint64, error) {
 	var b ipc.VolumeRequest
 	if err := json.Unmarshal(q.Body, &b); err != nil {
 		return 0, api.Errorf(api.CodeUsage, "", "decode worker request %s: %v", q.Kind, err)
@@ -52,7 +52,7 @@ func (m *Admin) applyFilled(ctx context.Context, from string, q ipc.Request) (ui
 
 // openSource makes sure that the snapshot of a new clone exists and can be read. The caller calls
 // release when the clone has been recorded or refused.
-func (m *Admin) openSource(ctx context.Context, c *creation) (release func(), err error) {
+func (m *Creator) openSource(ctx context.Context, c *creation) (release func(), err error) {
 	release = func() {}
 	if c.Source == nil {
 		return release, nil
@@ -82,7 +82,7 @@ func (m *Admin) openSource(ctx context.Context, c *creation) (release func(), er
 }
 
 // removeCloneSnapshot hides a temporary snapshot. Its data stays for as long as a clone pins it.
-func (m *Admin) removeCloneSnapshot(ctx context.Context, volume string, id uint64) {
+func (m *Creator) removeCloneSnapshot(ctx context.Context, volume string, id uint64) {
 	if err := snapshots.RemoveTemporary(ctx, &m.Deps, volume, id, cloneSourceReason); err != nil && ctx.Err() == nil {
 		m.Log.Warn("cannot remove the temporary snapshot of a clone yet", zap.String("volume", volume), zap.Error(err))
 	}
@@ -91,7 +91,7 @@ func (m *Admin) removeCloneSnapshot(ctx context.Context, volume string, id uint6
 const cloneSourceReason = "it was only the source of a clone"
 
 // sweepCloneSnapshots removes the temporary snapshots of interrupted requests.
-func (m *Admin) sweepCloneSnapshots(ctx context.Context) {
+func (m *Creator) sweepCloneSnapshots(ctx context.Context) {
 	for _, o := range leftCloneSnapshots(m.Storage(), m.Clock.Wall()) {
 		if _, err := m.Erase(ctx, o); err != nil && ctx.Err() == nil && !erasure.IsWithheld(err) {
 			m.Log.Warn("cannot remove the temporary snapshot of a clone yet", zap.Error(err))
@@ -226,7 +226,7 @@ func (c *creation) sourceDifferences(s *storage.State, v *storage.Volume) []stri
 
 // awaitSources waits for at most one lease period while the source of a clone in the group of v seems offline
 // although an active node has it. A new leader knows of that node only after its first renewal.
-func (m *Admin) awaitSources(ctx context.Context, v *storage.Volume) {
+func (m *Catalog) awaitSources(ctx context.Context, v *storage.Volume) {
 	ids := []string{v.Config.UUID}
 	for _, g := range m.Storage().Groups() {
 		if slices.Contains(g.Volumes, v.Config.UUID) {

@@ -23,7 +23,7 @@ import (
 
 // partlyFilledClone returns a leader and the UUID of a clone. The clone's primary on n1 is filled, and its
 // replica on n2 is still copying a snapshot on n3. No node has renewed its lease yet.
-func partlyFilledClone(t *testing.T) (*Admin, string) {
+func partlyFilledClone(t *testing.T) (*Primaries, string) {
 	t.Helper()
 	clock := env.NewManual(env.Boot(time.Hour))
 	h := localnodetest.Lead(t, t.TempDir(), clock)
@@ -32,7 +32,7 @@ func partlyFilledClone(t *testing.T) (*Admin, string) {
 		localnodetest.Must(t, h.Raft, members.ReportFormat{Node: node, Format: machines.Format})
 	}
 	localnodetest.Must(t, h.Raft, settings.Activate{Format: machines.Format})
-	m := &Admin{Deps: feature.Deps{Base: h.Base(), Table: lease.NewTable(detect.Default(time.Second), clock)}}
+	m := feature.Deps{Base: h.Base(), Table: lease.NewTable(detect.Default(time.Second), clock)}
 	m.Lead = leader.New(t.Context(), leader.Deps{Base: m.Base, Table: m.Table})
 	m.Table.Lead()
 
@@ -54,7 +54,7 @@ func partlyFilledClone(t *testing.T) (*Admin, string) {
 		localnodetest.Must(t, h.Raft, storage.VolumeReady{UUID: c.UUID, Epoch: 1, Node: node})
 	}
 	localnodetest.Must(t, h.Raft, storage.CloneFilled{UUID: c.UUID, Node: "n1"})
-	return m, c.UUID
+	return New(m).Primaries, c.UUID
 }
 
 func TestDrainMovesAFillingCloneOnlyWithItsSource(t *testing.T) {
@@ -74,7 +74,7 @@ func TestDrainMovesAFillingCloneOnlyWithItsSource(t *testing.T) {
 				t.Error(err)
 			}
 		}()
-		requested := m.AwaitVolume(ctx, id, func(v *storage.Volume) bool { return v.Config.Preferred == "n2" })
+		requested := m.catalog.AwaitVolume(ctx, id, func(v *storage.Volume) bool { return v.Config.Preferred == "n2" })
 		cancel()
 		<-done
 		return requested
@@ -98,7 +98,7 @@ func TestNewLeaderWaitsForTheSourceOfAClone(t *testing.T) {
 	})
 	defer late.Stop()
 	v := m.Storage().Volumes[id]
-	m.awaitSources(t.Context(), v)
+	m.catalog.awaitSources(t.Context(), v)
 	if err := m.Lead.Paths().RefuseUnreadable(v, "n2"); err != nil {
 		t.Errorf("the source's node was about to renew its lease, but: %v", err)
 	}

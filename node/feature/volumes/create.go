@@ -53,7 +53,7 @@ type creation struct {
 	near   []string        // the online nodes that have the snapshot of source
 }
 
-func (m *Admin) volumeCreate(ctx context.Context, who api.Principal, q api.VolumeCreate) (api.Volume, error) {
+func (m *Creator) volumeCreate(ctx context.Context, who api.Principal, q api.VolumeCreate) (api.Volume, error) {
 	c := creation{VolumeCreate: q}
 	v, err := m.create(ctx, who, &c, func(nv storage.NewVolume) fsm.Command {
 		return storage.VolumeCreate{Request: c.RequestID, Volume: nv}
@@ -69,7 +69,7 @@ func (m *Admin) volumeCreate(ctx context.Context, who api.Principal, q api.Volum
 
 // create creates a volume with the given command, or finds the volume that the request repeats. It
 // returns when the volume is ready.
-func (m *Admin) create(ctx context.Context, who api.Principal, c *creation,
+func (m *Creator) create(ctx context.Context, who api.Principal, c *creation,
 	command func(storage.NewVolume) fsm.Command) (*storage.Volume, error) {
 	if err := m.prepare(ctx, who, c); err != nil {
 		return nil, err
@@ -82,19 +82,19 @@ func (m *Admin) create(ctx context.Context, who api.Principal, c *creation,
 		return nil, err
 	}
 	if v.State == storage.Ready {
-		m.AwaitServed(ctx, v.Config.UUID)
+		m.catalog.AwaitServed(ctx, v.Config.UUID)
 		return v, nil
 	}
 	if err := m.waitVolume(ctx, v.Config.UUID, c.MinReplicas); err != nil || !v.IsReserved() {
 		return v, err
 	}
-	_ = m.awaitReserve(ctx, v) // only the metadata is left to allocate, and status reports a failure
+	_ = m.catalog.awaitReserve(ctx, v) // only the metadata is left to allocate, and status reports a failure
 	return v, nil
 }
 
 // prepare checks that the caller may make the request, validates it and fills in its defaults.
 // Replicas stays 0 if neither the request nor the cluster has a number, and then matches any existing volume.
-func (m *Admin) prepare(ctx context.Context, who api.Principal, c *creation) (err error) {
+func (m *Creator) prepare(ctx context.Context, who api.Principal, c *creation) (err error) {
 	c.who = who
 	switch {
 	case c.who.Tenant != "" && c.Node != "":
@@ -117,7 +117,7 @@ func (m *Admin) prepare(ctx context.Context, who api.Principal, c *creation) (er
 	if c.Source != nil && c.Store != "" {
 		return api.Errorf(api.CodeUsage, "", "create volume %s: a clone cannot use an existing backing store", c.Name)
 	}
-	if c.lv, err = m.probeStore(ctx, who, &c.VolumeCreate); err != nil {
+	if c.lv, err = m.stores.probeStore(ctx, who, &c.VolumeCreate); err != nil {
 		return err
 	}
 	if c.RequestID, err = requestID(c.who.Tenant, c.RequestID); err != nil {
@@ -247,8 +247,8 @@ func (c *creation) differences(v *storage.Volume) (out []string) {
 var errRepeated = errors.New("the volume exists")
 
 // record places a new volume and records it in the cluster state.
-func (m *Admin) record(ctx context.Context, c *creation, command func(storage.NewVolume) fsm.Command) (*storage.Volume, error) {
-	if c.Tenant != "" && !m.TenantExists(c.Tenant) {
+func (m *Creator) record(ctx context.Context, c *creation, command func(storage.NewVolume) fsm.Command) (*storage.Volume, error) {
+	if c.Tenant != "" && !m.catalog.TenantExists(c.Tenant) {
 		return nil, tenantNotFound(c.Tenant)
 	}
 	if err := m.refuseLostName(ctx, c); err != nil {
@@ -268,7 +268,7 @@ func (m *Admin) record(ctx context.Context, c *creation, command func(storage.Ne
 	}
 	id := uuid.New()
 	if c.Reserved {
-		if err := m.keepDeleted(id.String(), c.Size, nodes); err != nil {
+		if err := m.catalog.keepDeleted(id.String(), c.Size, nodes); err != nil {
 			return nil, err
 		}
 	}
@@ -280,14 +280,14 @@ func (m *Admin) record(ctx context.Context, c *creation, command func(storage.Ne
 		LV: c.lv, Owner: c.Tenant, Labels: c.labels, Absent: absent, Encrypted: c.Encrypted, Source: c.source, Reserved: c.Reserved,
 		Config: replica.Config{UUID: id.String(), Size: c.Size, BlockSize: c.BlockSize, Epoch: 1, Primary: nodes[0],
 			ISR: nodes, Lineage: uuid.NewString(), MinInSync: storage.StoredMinInSync(c.MinInSync)}}
-	err = placement.RefuseLUN(m.ReplicaView(), c.target, &storage.Volume{Name: nv.Name, LV: nv.LV, Config: nv.Config})
+	err = placement.RefuseLUN(m.catalog.ReplicaView(), c.target, &storage.Volume{Name: nv.Name, LV: nv.LV, Config: nv.Config})
 	if err != nil {
 		return nil, err
 	}
 	if err := m.prepareEncryption(ctx, &nv); err != nil {
 		return nil, err
 	}
-	err = m.applyNamed(ctx, command(nv), func(s *storage.Machine) error {
+	err = m.catalog.applyNamed(ctx, command(nv), func(s *storage.Machine) error {
 		if v, err := c.repeats(s.Shared()); v != nil || err != nil {
 			return cmp.Or(err, errRepeated)
 		}
@@ -308,7 +308,7 @@ func (m *Admin) record(ctx context.Context, c *creation, command func(storage.Ne
 // place returns the nodes that create a replica now, the primary first, and the nodes that get
 // their replica when they return. It waits for nodes that are starting, so that a volume can be
 // created immediately after the cluster.
-func (m *Admin) place(ctx context.Context, c *creation) (nodes, absent []string, err error) {
+func (m *Creator) place(ctx context.Context, c *creation) (nodes, absent []string, err error) {
 	for end := m.Clock.Now().Add(placement.Settle); ; {
 		spots, vols := m.Lead.StorageNodes()
 		if c.target != "" {
@@ -320,7 +320,7 @@ func (m *Admin) place(ctx context.Context, c *creation) (nodes, absent []string,
 		}
 		nodes, absent, err = c.choose(spots, lost)
 		if err == nil && len(absent) == 0 {
-			return c.avoidSilent(spots, nodes, func(node string) bool { return m.responds(ctx, node) }), nil, nil
+			return c.avoidSilent(spots, nodes, func(node string) bool { return m.stores.responds(ctx, node) }), nil, nil
 		}
 		if !slices.ContainsFunc(spots, func(s placement.StorageNode) bool { return s.Starting }) ||
 			m.Clock.Now() >= end || m.Clock.Sleep(ctx, 50*time.Millisecond) != nil {
@@ -381,7 +381,7 @@ func (c *creation) explainNoNodes(err error) error {
 }
 
 // lostStorageNodes returns the storage nodes that were evicted or fenced, and may return.
-func (m *Admin) lostStorageNodes() map[string]placement.StorageNode {
+func (m *Creator) lostStorageNodes() map[string]placement.StorageNode {
 	lost := map[string]placement.StorageNode{}
 	m.Cluster().Read(func(v machines.View) {
 		for _, r := range v.Members.State().List() {
@@ -394,7 +394,7 @@ func (m *Admin) lostStorageNodes() map[string]placement.StorageNode {
 }
 
 // creationWarning returns the warnings to show to the creator of a volume.
-func (m *Admin) creationWarning(p status.View, v *api.Volume) string {
+func (m *Creator) creationWarning(p status.View, v *api.Volume) string {
 	var state string
 	switch {
 	case v.Health == api.HealthFaulted:
@@ -402,10 +402,10 @@ func (m *Admin) creationWarning(p status.View, v *api.Volume) string {
 	case len(v.ISR) < len(v.Replicas):
 		state = syncWarning(v, status.Nodes(p))
 	}
-	if node := m.NodeWithoutDisk(); node != "" {
+	if node := m.stores.NodeWithoutDisk(); node != "" {
 		state = advice.JoinWarnings(state, "the data disk of "+node+" is not mounted, so a lost volume with this name would go unnoticed")
 	}
-	return advice.JoinWarnings(state, m.thinWarning(v, 0), cacheWarning(v), voteWarning(VotersIn(p), len(v.Replicas)))
+	return advice.JoinWarnings(state, m.catalog.thinWarning(v, 0), cacheWarning(v), voteWarning(VotersIn(p), len(v.Replicas)))
 }
 
 // syncWarning returns the warning for a new volume whose replicas are not all in sync.

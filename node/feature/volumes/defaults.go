@@ -9,12 +9,12 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/core/policy"
 )
 
-func (m *Admin) showDefaults(context.Context, api.Principal, api.None) (api.Defaults, error) {
+func (m *Creator) showDefaults(context.Context, api.Principal, api.None) (api.Defaults, error) {
 	d, err := policy.Defaults.Get(m.Host)
 	return api.Defaults{APIVersion: api.Version, Replicas: d.Replicas}, err
 }
 
-func (m *Admin) setDefaults(ctx context.Context, _ api.Principal, q api.DefaultsSet) (api.Defaults, error) {
+func (m *Creator) setDefaults(ctx context.Context, _ api.Principal, q api.DefaultsSet) (api.Defaults, error) {
 	if n := q.Replicas; n != nil && (*n < 0 || *n > maxReplicas) {
 		return api.Defaults{}, api.Errorf(api.CodeUsage, "clusteradm cluster defaults --help",
 			"invalid number of replicas %d: must be 1 to %d", *n, maxReplicas)
@@ -39,7 +39,7 @@ func (m *Admin) setDefaults(ctx context.Context, _ api.Principal, q api.Defaults
 
 // applyDefaults gives a request the cluster's number of replicas, unless the request has a number, a source
 // whose number applies, or a backing store, which only one node has.
-func (m *Admin) applyDefaults(c *creation) error {
+func (m *Creator) applyDefaults(c *creation) error {
 	if c.Replicas != 0 || c.Source != nil || c.Store != "" {
 		return nil
 	}
@@ -50,7 +50,7 @@ func (m *Admin) applyDefaults(c *creation) error {
 
 // FilesystemReplicas returns the number of replicas for the volume of a new filesystem or share whose request
 // has none. Unless the cluster has a default, that is the lowest number that survives the loss of a node.
-func (m *Admin) FilesystemReplicas(storageNodes int) int {
+func (m *Creator) FilesystemReplicas(storageNodes int) int {
 	d, _ := policy.Defaults.Get(m.Host) // cluster defaults reports a malformed value
 	return cmp.Or(d.Replicas, min(2, storageNodes))
 }

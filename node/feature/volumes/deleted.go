@@ -21,15 +21,62 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/feature"
 )
 
-func (m *Admin) deletedRoutes(mux *httpapi.Router) {
+// Deleter deletes, undeletes and purges volumes.
+type Deleter struct {
+	feature.Deps
+	catalog   *Catalog
+	primaries *Primaries
+}
+
+func (m *Deleter) volumeDelete(ctx context.Context, who api.Principal, req api.VolumeDelete) (api.Done, error) {
+	if req.Now {
+		if err := who.Require(api.RoleAdmin, "erase a volume immediately"); err != nil {
+			return api.Done{}, err
+		}
+	}
+	v, err := m.catalog.findVolume(who, req.Name)
+	if err != nil {
+		return api.Done{}, err
+	}
+	id := v.Config.UUID
+	var keep *storage.Keep
+	if !req.Now {
+		keep = m.keepFor(who)
+	}
+	if _, err := m.Erase(ctx, deletionOrder(who, &v, keep)); err != nil {
+		return api.Done{}, m.explainInUse(who, &v, err)
+	}
+	// Wait until the primary confirms that it has drained the I/O. The record is then removed, and
+	// the replicas are erased or retained.
+	for {
+		_, _, next := m.Cluster().Changed()
+		if left := m.Storage().Volumes[id]; left == nil || !status.SeesVolume(who, left) {
+			return api.Done{APIVersion: api.Version, Index: m.Cluster().Index(),
+				Message: "volume " + v.Name + " was deleted" + m.undeleteHint(who, id)}, nil
+		}
+		select {
+		case <-next:
+		case <-ctx.Done():
+			next := advice.Run("volume show %s", v.Name)
+			if rec, _ := m.Record(v.Config.Primary); !rec.Active() {
+				next = storage.NextReset(v.Config.Primary)
+			}
+			return api.Done{}, api.Errorf(api.CodeTimeout, next,
+				"volume %s is marked for deletion, but cannot be deleted until its primary %s confirms that all I/O "+
+					"has stopped", v.Name, v.Config.Primary)
+		}
+	}
+}
+
+func (m *Deleter) deletedRoutes(mux *httpapi.Router) {
 	feature.ReadList(m.View, mux, api.RouteListDeletedVolumes, "DeletedVolumeList", status.Deleted)
-	httpapi.Change(mux, api.RoutePurgeVolume, Queued(m, m.volumePurge))
-	httpapi.Change(mux, api.RouteUndeleteVolume, Queued(m, m.volumeUndelete))
+	httpapi.Change(mux, api.RoutePurgeVolume, Queued(m.catalog, m.volumePurge))
+	httpapi.Change(mux, api.RouteUndeleteVolume, Queued(m.catalog, m.volumeUndelete))
 }
 
 // undeleteHint returns the end of the response to a deletion, which explains how to undelete the
 // volume. It returns "" if the volume cannot be undeleted.
-func (m *Admin) undeleteHint(who api.Principal, id string) (text string) {
+func (m *Deleter) undeleteHint(who api.Principal, id string) (text string) {
 	leases, format := m.Table.Leases(), m.Format()
 	m.Cluster().Read(func(v machines.View) {
 		if hidden := v.Storage.Shared().Volumes[id]; hidden != nil {
@@ -63,7 +110,7 @@ func mayLoseAllReplicas(v *storage.Volume, leases map[string]lease.Seen, format 
 
 // findDeleted returns the deleted volume with the given name or UUID. It returns an error if
 // several deleted volumes had that name.
-func (m *Admin) findDeleted(name, command string) (found storage.Volume, err error) {
+func (m *Deleter) findDeleted(name, command string) (found storage.Volume, err error) {
 	var all []storage.Volume
 	m.Cluster().Read(func(v machines.View) { all = v.Storage.Shared().ListDeleted() })
 	if i := slices.IndexFunc(all, func(v storage.Volume) bool { return v.Config.UUID == name }); i >= 0 {
@@ -83,7 +130,7 @@ func (m *Admin) findDeleted(name, command string) (found storage.Volume, err err
 		len(all), name, last.Kept.At.Format(time.RFC3339))
 }
 
-func (m *Admin) volumePurge(ctx context.Context, _ api.Principal, req api.ByName) (api.Done, error) {
+func (m *Deleter) volumePurge(ctx context.Context, _ api.Principal, req api.ByName) (api.Done, error) {
 	d, err := m.findDeleted(req.Name, "clusteradm volume delete --now")
 	if err != nil {
 		return api.Done{}, err
@@ -95,13 +142,13 @@ func (m *Admin) volumePurge(ctx context.Context, _ api.Principal, req api.ByName
 	return api.Done{APIVersion: api.Version, Index: res.Index, Message: "deleted volume " + d.Name + " was erased"}, nil
 }
 
-func (m *Admin) volumeUndelete(ctx context.Context, who api.Principal, req api.Named[api.VolumeUndelete]) (api.Volume, error) {
+func (m *Deleter) volumeUndelete(ctx context.Context, who api.Principal, req api.Named[api.VolumeUndelete]) (api.Volume, error) {
 	q := req.Body
 	if q.RequestID == "" {
 		q.RequestID = uuid.NewString()
 	}
-	if id := m.VolumeOfRequest(q.RequestID); id != "" {
-		return m.RecoveredVolume(ctx, id)
+	if id := m.catalog.VolumeOfRequest(q.RequestID); id != "" {
+		return m.catalog.RecoveredVolume(ctx, id)
 	}
 	d, err := m.findUndeletable(req.Name)
 	if err != nil {
@@ -110,50 +157,26 @@ func (m *Admin) volumeUndelete(ctx context.Context, who api.Principal, req api.N
 	c := storage.VolumeUndelete{Request: q.RequestID, UUID: d.Config.UUID, Name: cmp.Or(q.As, d.DeletedName, d.Name)}
 	if was, known := m.Record(d.Config.Primary); d.Reaches() && !(was.Active() && was.Roles.Storage) {
 		// if the node is known, the volume waits for it
-		if c.Node, err = m.successor(ctx, &d, ""); err != nil && !known {
+		if c.Node, err = m.primaries.successor(ctx, &d, ""); err != nil && !known {
 			return api.Volume{}, err
 		}
 	}
-	if err := m.applyNamed(ctx, c, func(s *storage.Machine) error {
+	if err := m.catalog.applyNamed(ctx, c, func(s *storage.Machine) error {
 		return checkNameOf(s, who, c.UUID, c.Name, d.Owner, advice.Run("volume recover %s --from %s --as NAME", d.Name, c.UUID))
 	}); err != nil {
 		return api.Volume{}, err
 	}
-	return m.RecoveredVolume(ctx, d.Config.UUID)
+	return m.catalog.RecoveredVolume(ctx, d.Config.UUID)
 }
 
-// VolumeOfRequest returns the UUID of the volume that a request created or undeleted, or "" if
-// there is none.
-func (m *Admin) VolumeOfRequest(request string) (id string) {
-	m.Cluster().Read(func(v machines.View) { id = v.Storage.Shared().MadeBy(request) })
-	return id
+// DeleteVolume deletes the volume with the given UUID, and returns the message for the caller.
+func (m *Deleter) DeleteVolume(ctx context.Context, who api.Principal, id string) (message string, err error) {
+	done, err := m.volumeDelete(ctx, who, api.VolumeDelete{Name: id})
+	return done.Message, err
 }
 
-// AwaitServed waits until the primary serves a volume, but at most for four lease periods. It leaves the
-// caller the last two seconds of ctx, because a view that is read after the deadline counts as stale.
-func (m *Admin) AwaitServed(ctx context.Context, id string) {
-	if deadline, limited := ctx.Deadline(); limited {
-		var cancel context.CancelFunc
-		ctx, cancel = context.WithDeadline(ctx, deadline.Add(-2*time.Second))
-		defer cancel()
-	}
-	for end := m.Clock.Now().Add(4 * m.Config.Times().TTL); m.Clock.Now() < end; {
-		var now storage.Volume
-		m.Cluster().Read(func(w machines.View) { now, _ = w.Storage.Volume(id) })
-		if m.Served(id, now.Config.Primary) || m.Clock.Sleep(ctx, 20*time.Millisecond) != nil {
-			return
-		}
-	}
-}
-
-// RecoveredVolume returns the response for an undeleted or adopted volume, once the volume is
-// served or the wait has timed out. If the replicas are unavailable, the request still succeeds,
-// with a warning that explains what the volume is waiting for.
-func (m *Admin) RecoveredVolume(ctx context.Context, id string) (api.Volume, error) {
-	m.AwaitServed(ctx, id)
-	a, err := status.Volume(m.View(ctx), id)
-	if err == nil && a.Health == api.HealthFaulted {
-		a.Warning = "the volume is not available yet: " + a.Cause
-	}
-	return a, err
+// Undelete restores the deleted or hidden volume with the given UUID under a name.
+func (m *Deleter) Undelete(ctx context.Context, who api.Principal, id, name string) error {
+	_, err := m.volumeUndelete(ctx, who, api.Named[api.VolumeUndelete]{Name: id, Body: api.VolumeUndelete{As: name}})
+	return err
 }

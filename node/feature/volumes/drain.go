@@ -18,7 +18,7 @@ import (
 
 // StartHandover requests that the first of the nodes that can serve the volume becomes its primary,
 // and returns that node. It does not wait for the handover. nodes must not be empty.
-func (m *Admin) StartHandover(ctx context.Context, v *storage.Volume, nodes []string) (to string, err error) {
+func (m *Primaries) StartHandover(ctx context.Context, v *storage.Volume, nodes []string) (to string, err error) {
 	to, err = m.firstAble(ctx, v, nodes)
 	if err != nil {
 		return "", err
@@ -28,7 +28,7 @@ func (m *Admin) StartHandover(ctx context.Context, v *storage.Volume, nodes []st
 
 // firstAble returns the first of the nodes that can take over a volume. Only a shared volume can fail
 // that check. nodes must not be empty.
-func (m *Admin) firstAble(ctx context.Context, v *storage.Volume, nodes []string) (string, error) {
+func (m *Primaries) firstAble(ctx context.Context, v *storage.Volume, nodes []string) (string, error) {
 	if !v.Reaches() {
 		return nodes[0], nil
 	}
@@ -39,7 +39,7 @@ func (m *Admin) firstAble(ctx context.Context, v *storage.Volume, nodes []string
 }
 
 // prefer requests the handover of a volume, unless the request for another volume of its group has done so.
-func (m *Admin) prefer(ctx context.Context, v *storage.Volume, to string) error {
+func (m *Primaries) prefer(ctx context.Context, v *storage.Volume, to string) error {
 	var now storage.Volume
 	m.Cluster().Read(func(w machines.View) { now, _ = w.Storage.Volume(v.Config.UUID) })
 	if !now.Stay && cmp.Or(now.Config.Preferred, now.Config.Primary) == to {
@@ -56,7 +56,7 @@ type DrainRequest struct {
 
 // Drain hands the volumes that this node serves over to other in-sync members before the node
 // stops, so that their initiators see a short pause instead of a failover.
-func (m *Admin) Drain(ctx context.Context) {
+func (m *Primaries) Drain(ctx context.Context) {
 	me := m.Self().Node
 	serves := false
 	m.Cluster().Read(func(v machines.View) {
@@ -85,7 +85,7 @@ func (m *Admin) Drain(ctx context.Context) {
 var routeDrain = httpapi.NodeRoute[DrainRequest, api.Done]("POST", PathDrain, api.ForItself)
 
 // DrainHandler handles a Drain request on the leader.
-func (m *Admin) DrainHandler(ctx context.Context, _ api.Principal, q DrainRequest) (api.Done, error) {
+func (m *Primaries) DrainHandler(ctx context.Context, _ api.Principal, q DrainRequest) (api.Done, error) {
 	if err := httpapi.AsItself(ctx, q.Node); err != nil {
 		return api.Done{}, err
 	}
@@ -108,7 +108,7 @@ func drainDestinations(paths *placement.Paths, v *storage.Volume, spots []placem
 
 // drainNode moves the volumes of a stopping node to the best other nodes. It does so even if a host or a
 // volume of a group cannot follow, because the node stops in any case.
-func (m *Admin) drainNode(ctx context.Context, node string) (api.Done, error) {
+func (m *Primaries) drainNode(ctx context.Context, node string) (api.Done, error) {
 	m.Lead.Drain(node)
 	spots, vols := m.Lead.StorageNodes()
 	paths, moved := m.Lead.Paths(), map[string]string{}
@@ -130,7 +130,7 @@ func (m *Admin) drainNode(ctx context.Context, node string) (api.Done, error) {
 		paths.Assign(v, to)
 	}
 	for id, to := range moved {
-		if !m.AwaitVolume(ctx, id, func(v *storage.Volume) bool { return v.Config.Primary != node }) {
+		if !m.catalog.AwaitVolume(ctx, id, func(v *storage.Volume) bool { return v.Config.Primary != node }) {
 			return api.Done{}, api.Errorf(api.CodeTimeout, "", "%s did not take over volume %s in time", to, vols[id].Name)
 		}
 	}

@@ -17,7 +17,7 @@ func checkEncryption(q *api.VolumeCreate) error {
 }
 
 // prepareEncryption commits the master keys if a new or adopted volume is encrypted.
-func (m *Admin) prepareEncryption(ctx context.Context, v *storage.NewVolume) error {
+func (m *Creator) prepareEncryption(ctx context.Context, v *storage.NewVolume) error {
 	if !v.Encrypted {
 		return nil
 	}

@@ -22,12 +22,12 @@ func TestOnlyAnIntactInSyncReplicaHasAllFlushedWrites(t *testing.T) {
 		"a failed disk":      {&replica.State{Role: core.Suspended, Failed: true}, false},
 	} {
 		says("n2", ipc.VolumeReport{Replica: c.state})
-		if got := m.Assess(&v).HasFlushedWrites("n2"); got != c.want {
+		if got := m.catalog.Assess(&v).HasFlushedWrites("n2"); got != c.want {
 			t.Errorf("%s: got %t", name, got)
 		}
 		behind, forced := v, v
 		behind.Config, forced.Config.Lineage = replica.Narrow(&v.Config, "n1", []string{"n1"}), core.RollbackLineage(7)
-		if m.Assess(&behind).HasFlushedWrites("n2") || m.Assess(&forced).HasFlushedWrites("n2") {
+		if m.catalog.Assess(&behind).HasFlushedWrites("n2") || m.catalog.Assess(&forced).HasFlushedWrites("n2") {
 			t.Errorf("%s: a replica that may be outdated has all writes", name)
 		}
 	}
@@ -39,7 +39,7 @@ func TestAnInSyncReplicaWithUnknownContentsIsOutdated(t *testing.T) {
 	says("n2", ipc.VolumeReport{Replica: &replica.State{Role: core.Suspended, Blank: true}})
 	says("n3", ipc.VolumeReport{Replica: &replica.State{Role: core.Suspended, Suspect: true}})
 	for node, want := range map[string]bool{"n1": false, "n2": true, "n3": false} {
-		if got := m.Assess(&v).IsOutdated(node); got != want {
+		if got := m.catalog.Assess(&v).IsOutdated(node); got != want {
 			t.Errorf("%s: got %t", node, got)
 		}
 	}

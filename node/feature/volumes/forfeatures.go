@@ -9,21 +9,21 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/recovery"
 )
 
-// The methods in this file let the handlers of other features change volumes on behalf of the
+// The methods in this file let the handlers of other features create volumes on behalf of the
 // principal who. They work only on the leader, and make the same checks as the routes for volumes.
 
 // CreateVolume creates a volume, and returns the warning for its creator when the volume is ready.
-func (m *Admin) CreateVolume(ctx context.Context, who api.Principal, q api.VolumeCreate) (warning string, err error) {
+func (m *Creator) CreateVolume(ctx context.Context, who api.Principal, q api.VolumeCreate) (warning string, err error) {
 	return m.createForFeature(ctx, who, &creation{VolumeCreate: q, noMinReplicas: true})
 }
 
 // CreateReservableVolume is like CreateVolume, but prefers nodes on which ReserveByDefault can
 // reserve the volume's space afterwards.
-func (m *Admin) CreateReservableVolume(ctx context.Context, who api.Principal, q api.VolumeCreate) (warning string, err error) {
+func (m *Creator) CreateReservableVolume(ctx context.Context, who api.Principal, q api.VolumeCreate) (warning string, err error) {
 	return m.createForFeature(ctx, who, &creation{VolumeCreate: q, noMinReplicas: true, reserveLater: true})
 }
 
-func (m *Admin) createForFeature(ctx context.Context, who api.Principal, c *creation) (warning string, err error) {
+func (m *Creator) createForFeature(ctx context.Context, who api.Principal, c *creation) (warning string, err error) {
 	v, err := m.create(ctx, who, c, func(nv storage.NewVolume) fsm.Command {
 		return storage.VolumeCreate{Request: c.RequestID, Volume: nv}
 	})
@@ -35,32 +35,13 @@ func (m *Admin) createForFeature(ctx context.Context, who api.Principal, c *crea
 	return m.creationWarning(p, &shown), err
 }
 
-// ResizeVolume grows a volume to size bytes, and returns the warning for the caller.
-func (m *Admin) ResizeVolume(ctx context.Context, who api.Principal, v *storage.Volume,
-	size int64) (warning string, err error) {
-	shown, err := m.volumeResize(ctx, who, v, api.VolumeResize{Size: size})
-	return shown.Warning, err
-}
-
-// DeleteVolume deletes the volume with the given UUID, and returns the message for the caller.
-func (m *Admin) DeleteVolume(ctx context.Context, who api.Principal, id string) (message string, err error) {
-	done, err := m.volumeDelete(ctx, who, api.VolumeDelete{Name: id})
-	return done.Message, err
-}
-
 // RecordAdoption commits the adoption of a volume, unless its name is taken or not allowed.
-func (m *Admin) RecordAdoption(ctx context.Context, who api.Principal, c storage.VolumeAdopt) error {
+func (m *Creator) RecordAdoption(ctx context.Context, who api.Principal, c storage.VolumeAdopt) error {
 	v := &c.Volume
 	if err := m.prepareEncryption(ctx, v); err != nil {
 		return err
 	}
-	return m.applyNamed(ctx, c, func(s *storage.Machine) error {
+	return m.catalog.applyNamed(ctx, c, func(s *storage.Machine) error {
 		return checkName(s, who, v.Name, v.Owner, recovery.Command(v.Name, v.Config.UUID)+" --as NAME")
 	})
-}
-
-// Undelete restores the deleted or hidden volume with the given UUID under a name.
-func (m *Admin) Undelete(ctx context.Context, who api.Principal, id, name string) error {
-	_, err := m.volumeUndelete(ctx, who, api.Named[api.VolumeUndelete]{Name: id, Body: api.VolumeUndelete{As: name}})
-	return err
 }

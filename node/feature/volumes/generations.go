@@ -11,7 +11,7 @@ import (
 
 // recordAges stores in the cluster state the data generations of the in-sync replicas of the
 // volumes that a node serves.
-func (m *Admin) recordAges(ctx context.Context, from string, q ipc.Request) (uint64, error) {
+func (m *Recorder) recordAges(ctx context.Context, from string, q ipc.Request) (uint64, error) {
 	var b ipc.AgesRequest
 	if err := json.Unmarshal(q.Body, &b); err != nil {
 		return 0, api.Errorf(api.CodeUsage, "", "decode worker request %s: %v", q.Kind, err)

@@ -15,16 +15,29 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/drain"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
+	"github.com/blockhouse-san/blockhouse/node/core/leader"
+	"github.com/blockhouse-san/blockhouse/node/core/lease"
+	"github.com/blockhouse-san/blockhouse/node/core/localnode"
 	"github.com/blockhouse-san/blockhouse/node/core/placement"
 )
 
+// Primaries moves the primaries of volumes to other nodes.
+type Primaries struct {
+	localnode.Base
+	Table *lease.Table
+	Lead  *leader.Leader
+
+	catalog *Catalog
+	stores  *Stores
+}
+
 // volumeHandover moves the primary of a volume and of its group, unless that would cut off a host.
-func (m *Admin) volumeHandover(ctx context.Context, _ api.Principal, v *storage.Volume,
+func (m *Primaries) volumeHandover(ctx context.Context, _ api.Principal, v *storage.Volume,
 	q api.VolumeHandover) (api.Done, error) {
-	if err := m.refuseStuck(ctx, v); err != nil {
+	if err := m.catalog.refuseStuck(ctx, v); err != nil {
 		return api.Done{}, err
 	}
-	m.awaitSources(ctx, v)
+	m.catalog.awaitSources(ctx, v)
 	paths := m.Lead.Paths()
 	to, err := m.handoverDestination(ctx, paths, v, q.To)
 	if err == nil && !q.Force && paths.RefuseStranding(v, to) != nil {
@@ -54,15 +67,15 @@ func (m *Admin) volumeHandover(ctx context.Context, _ api.Principal, v *storage.
 
 // HandOverToWinner makes the winner of a dispute the primary of v. With force, it does so even if the
 // hosts behind a floating address then have to wait until the other replicas have been rebuilt.
-func (m *Admin) HandOverToWinner(ctx context.Context, v *storage.Volume, winner string, force bool) error {
-	m.awaitSources(ctx, v)
+func (m *Primaries) HandOverToWinner(ctx context.Context, v *storage.Volume, winner string, force bool) error {
+	m.catalog.awaitSources(ctx, v)
 	if err := m.Lead.Paths().RefuseWinner(v, winner, force); err != nil {
 		return err
 	}
 	if v.Config.Primary == winner && cmp.Or(v.Config.Preferred, winner) == winner {
 		return nil
 	}
-	if err := cmp.Or(m.refuseStuck(ctx, v), m.refuseDrained(v, winner)); err != nil {
+	if err := cmp.Or(m.catalog.refuseStuck(ctx, v), m.refuseDrained(v, winner)); err != nil {
 		return err
 	}
 	// A host without a path to the winner gets the volume back when its node is in sync again.
@@ -76,7 +89,7 @@ const reconnectTime = 8 * time.Second
 // awaitPaths gives the hosts of a volume time to get a path to a node, and returns the paths as of then.
 // A host may have logged in or out since the last reports, or may be reconnecting to a node that has
 // just returned.
-func (m *Admin) awaitPaths(ctx context.Context, v *storage.Volume, to string) *placement.Paths {
+func (m *Primaries) awaitPaths(ctx context.Context, v *storage.Volume, to string) *placement.Paths {
 	for began := m.Clock.Now(); ; {
 		paths, patience := m.Lead.Paths(), m.Config.Times().TTL
 		if paths.ExpectsLogin(v, to) {
@@ -89,7 +102,7 @@ func (m *Admin) awaitPaths(ctx context.Context, v *storage.Volume, to string) *p
 }
 
 // handoverDestination checks the node that a user has named, or chooses one if to is empty.
-func (m *Admin) handoverDestination(ctx context.Context, paths *placement.Paths, v *storage.Volume, to string) (string, error) {
+func (m *Primaries) handoverDestination(ctx context.Context, paths *placement.Paths, v *storage.Volume, to string) (string, error) {
 	if err := m.refuseDrained(v, to); err != nil {
 		return "", err
 	}
@@ -122,7 +135,7 @@ func (m *Admin) handoverDestination(ctx context.Context, paths *placement.Paths,
 		"no other online node has an in-sync replica of volume %s", v.Name)
 }
 
-func (m *Admin) refuseDrained(v *storage.Volume, to string) error {
+func (m *Primaries) refuseDrained(v *storage.Volume, to string) error {
 	if _, drained := drain.Nodes(m.Host)[to]; drained {
 		return api.Errorf(api.CodeRefused, advice.Run("node undrain %s", to),
 			"cannot hand volume %s over to %s: the node is drained", v.Name, to)
@@ -132,7 +145,7 @@ func (m *Admin) refuseDrained(v *storage.Volume, to string) error {
 
 // handOver makes q.To the primary of v, and waits until that node serves the moving volumes, which
 // include v.
-func (m *Admin) handOver(ctx context.Context, v *storage.Volume, q api.VolumeHandover,
+func (m *Primaries) handOver(ctx context.Context, v *storage.Volume, q api.VolumeHandover,
 	moving []*storage.Volume) (api.Done, error) {
 	q.Stay = q.Stay && !v.Reaches() // only another handover moves a shared volume back
 	from, began := v.Config.Primary, m.Clock.Now()
@@ -145,9 +158,9 @@ func (m *Admin) handOver(ctx context.Context, v *storage.Volume, q api.VolumeHan
 	}
 	wait, cancel := context.WithTimeout(ctx, 15*time.Second)
 	defer cancel()
-	arrived := func(x *storage.Volume) bool { return x.Config.Primary == q.To && m.Served(x.Config.UUID, q.To) }
+	arrived := func(x *storage.Volume) bool { return x.Config.Primary == q.To && m.catalog.Served(x.Config.UUID, q.To) }
 	for _, x := range moving {
-		if !m.AwaitVolume(wait, x.Config.UUID, arrived) {
+		if !m.catalog.AwaitVolume(wait, x.Config.UUID, arrived) {
 			return api.Done{}, m.cancelHandover(ctx, x, q)
 		}
 	}
@@ -162,7 +175,7 @@ func (m *Admin) handOver(ctx context.Context, v *storage.Volume, q api.VolumeHan
 }
 
 // cancelHandover withdraws a handover that v has not completed in time, and returns the error to report.
-func (m *Admin) cancelHandover(ctx context.Context, v *storage.Volume, q api.VolumeHandover) error {
+func (m *Primaries) cancelHandover(ctx context.Context, v *storage.Volume, q api.VolumeHandover) error {
 	show, from := advice.Run("volume status %s", v.Name), v.Config.Primary
 	back, why := storage.VolumePrefer{UUID: v.Config.UUID}, ""
 	if v.Reaches() {
@@ -186,7 +199,7 @@ func (m *Admin) cancelHandover(ctx context.Context, v *storage.Volume, q api.Vol
 // forgetHandover removes the request for a completed handover from the cluster state, so that
 // a failover right after it does not move the volume back. If this fails, the leader removes
 // the request a second later.
-func (m *Admin) forgetHandover(ctx context.Context, uuid, to string) {
+func (m *Primaries) forgetHandover(ctx context.Context, uuid, to string) {
 	var v storage.Volume
 	m.Cluster().Read(func(w machines.View) { v, _ = w.Storage.Volume(uuid) })
 	if v.Config.Preferred != to || v.Stay { // a later request has replaced it

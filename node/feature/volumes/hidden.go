@@ -19,7 +19,7 @@ import (
 )
 
 // hiddenFeature returns the leader task that finishes the deletion of hidden volumes (SAFETY §9.26).
-func (m *Admin) hiddenFeature() feature.Feature {
+func (m *Deleter) hiddenFeature() feature.Feature {
 	return feature.Feature{
 		Erasures:    func(status.View) []erasure.Order { return m.unneededHidden() },
 		LeaderTasks: []leader.Task{m.InfrequentTask("delete hidden volumes without snapshots", m.deleteHidden)},
@@ -36,7 +36,7 @@ func deletionOrder(who api.Principal, v *storage.Volume, keep *storage.Keep) era
 }
 
 // unneededHidden returns the orders for the hidden volumes that no snapshot or user needs any longer.
-func (m *Admin) unneededHidden() (out []erasure.Order) {
+func (m *Deleter) unneededHidden() (out []erasure.Order) {
 	var due []*storage.Volume
 	m.Cluster().Read(func(view machines.View) {
 		for id, v := range view.Storage.Shared().Volumes {
@@ -52,7 +52,7 @@ func (m *Admin) unneededHidden() (out []erasure.Order) {
 	return out
 }
 
-func (m *Admin) deleteHidden(ctx context.Context) {
+func (m *Deleter) deleteHidden(ctx context.Context) {
 	for _, o := range m.unneededHidden() {
 		if _, err := m.Erase(ctx, o); err != nil && ctx.Err() == nil && !errors.Is(err, fsm.ErrConflict) && !erasure.IsWithheld(err) {
 			m.Log.Warn("cannot finish the deletion of a hidden volume", zap.Error(err))
@@ -62,7 +62,7 @@ func (m *Admin) deleteHidden(ctx context.Context) {
 
 // findUndeletable is like findDeleted, but also finds a hidden volume by its UUID, its name or the name
 // under which it was deleted.
-func (m *Admin) findUndeletable(name string) (storage.Volume, error) {
+func (m *Deleter) findUndeletable(name string) (storage.Volume, error) {
 	var hidden []*storage.Volume
 	for id, v := range m.Storage().Volumes {
 		if v.IsHidden() && (name == id || name == v.Name || name == v.DeletedName) {

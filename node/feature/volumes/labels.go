@@ -7,7 +7,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 )
 
-func (m *Admin) volumeLabels(ctx context.Context, who api.Principal, v *storage.Volume,
+func (m *Editor) volumeLabels(ctx context.Context, who api.Principal, v *storage.Volume,
 	q api.VolumeLabels) (api.Volume, error) {
 	c := storage.VolumeLabels{UUID: v.Config.UUID, Set: q.Set, Remove: q.Remove}
 	if err := c.Validate(); err != nil {

@@ -7,6 +7,6 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 )
 
-func (m *Admin) volumeLimit(ctx context.Context, who api.Principal, v *storage.Volume, q api.VolumeLimits) (api.Volume, error) {
+func (m *Editor) volumeLimit(ctx context.Context, who api.Principal, v *storage.Volume, q api.VolumeLimits) (api.Volume, error) {
 	return m.setSettings(ctx, who, v, api.VolumeSettings{Limits: &q}, "clusteradm volume limit --help")
 }

@@ -9,9 +9,19 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
+	"github.com/blockhouse-san/blockhouse/node/feature"
 )
 
-func (m *Admin) getVolume(ctx context.Context, who api.Principal, req api.ByName) (api.Volume, error) {
+// Lister describes volumes and the capacity of the cluster.
+type Lister struct {
+	feature.Deps
+	// Backups returns api.Volume.Backups for the volume with the given UUID. It may be nil.
+	Backups func(uuid string) *api.VolumeBackups
+
+	catalog *Catalog
+}
+
+func (m *Lister) getVolume(ctx context.Context, who api.Principal, req api.ByName) (api.Volume, error) {
 	p := m.LastKnown(ctx)
 	v, err := showVolume(p, who, req.Name)
 	if err != nil {
@@ -29,12 +39,12 @@ func (m *Admin) getVolume(ctx context.Context, who api.Principal, req api.ByName
 
 // listVolumes lists the caller's volumes by name. Unless the request filters or sorts them by their
 // fields, it computes the health of the requested page only.
-func (m *Admin) listVolumes(ctx context.Context, who api.Principal, req api.VolumeQuery) (api.List[api.Volume], error) {
+func (m *Lister) listVolumes(ctx context.Context, who api.Principal, req api.VolumeQuery) (api.List[api.Volume], error) {
 	tenant, err := tenantFor(who, req.Tenant)
 	if err != nil {
 		return api.List[api.Volume]{}, err
 	}
-	if req.Tenant != "" && !m.TenantExists(tenant) {
+	if req.Tenant != "" && !m.catalog.TenantExists(tenant) {
 		return api.List[api.Volume]{}, tenantNotFound(tenant)
 	}
 

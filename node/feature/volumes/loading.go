@@ -20,12 +20,19 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/ipc"
 )
 
+// Loader manages the volumes that an image or a backup fills, and puts a filled volume in the place of another volume.
+type Loader struct {
+	feature.Deps
+	catalog *Catalog
+	creator *Creator
+}
+
 // A load fills a new volume before hosts may use it. The leader calls BeginLoad, any storage node
 // writes through snapdata.Client.Load, and the leader then calls FinishLoad or AbortLoad.
 
 // BeginLoad is like CreateVolume for a volume that hosts cannot use until FinishLoad. The argument
 // source names the image for users.
-func (m *Admin) BeginLoad(ctx context.Context, who api.Principal, q api.VolumeCreate, kind storage.LoadKind,
+func (m *Loader) BeginLoad(ctx context.Context, who api.Principal, q api.VolumeCreate, kind storage.LoadKind,
 	source string) (api.Volume, error) {
 	return m.beginLoad(ctx, who, creation{VolumeCreate: q}, kind, source)
 }
@@ -39,12 +46,12 @@ type RestoreSource struct {
 }
 
 // BeginRestore is BeginLoad for the restore of a backup.
-func (m *Admin) BeginRestore(ctx context.Context, who api.Principal, q api.VolumeCreate, from RestoreSource) (api.Volume, error) {
+func (m *Loader) BeginRestore(ctx context.Context, who api.Principal, q api.VolumeCreate, from RestoreSource) (api.Volume, error) {
 	c := creation{VolumeCreate: q, noMinReplicas: true, sourceOwner: from.Owner, restoredFrom: from.Identity}
 	return m.beginLoad(ctx, who, c, storage.LoadRestore, from.Text)
 }
 
-func (m *Admin) beginLoad(ctx context.Context, who api.Principal, c creation, kind storage.LoadKind,
+func (m *Loader) beginLoad(ctx context.Context, who api.Principal, c creation, kind storage.LoadKind,
 	source string) (api.Volume, error) {
 	if c.Store != "" || c.IfNotExists {
 		return api.Volume{}, api.Errorf(api.CodeUsage, "",
@@ -52,7 +59,7 @@ func (m *Admin) beginLoad(ctx context.Context, who api.Principal, c creation, ki
 	}
 	now := m.Clock.Wall().UTC()
 	c.loaded = true
-	v, err := m.create(ctx, who, &c, func(nv storage.NewVolume) fsm.Command {
+	v, err := m.creator.create(ctx, who, &c, func(nv storage.NewVolume) fsm.Command {
 		nv.Loading = &storage.Loading{Kind: kind, State: storage.LoadFilling, Source: source, Began: now, Active: now}
 		if kind == storage.LoadImport {
 			nv.Loading.By = who.String()
@@ -65,17 +72,17 @@ func (m *Admin) beginLoad(ctx context.Context, who api.Principal, c creation, ki
 	}
 	p := m.View(ctx)
 	shown, err := showVolume(p, c.who, v.Config.UUID)
-	shown.Warning = advice.JoinWarnings(m.creationWarning(p, &shown), c.ownerWarning())
+	shown.Warning = advice.JoinWarnings(m.creator.creationWarning(p, &shown), c.ownerWarning())
 	return shown, err
 }
 
 // FinishLoad declares the volume with the given UUID complete, and waits until hosts can use it. It
 // may be repeated. It fails if the load was interrupted.
-func (m *Admin) FinishLoad(ctx context.Context, id string) error {
+func (m *Loader) FinishLoad(ctx context.Context, id string) error {
 	return m.sealLoad(ctx, id, storage.LoadSeal)
 }
 
-func (m *Admin) sealLoad(ctx context.Context, id string, step storage.LoadStep) error {
+func (m *Loader) sealLoad(ctx context.Context, id string, step storage.LoadStep) error {
 	if _, err := m.Apply(ctx, storage.LoadChange{UUID: id, Step: step}); err != nil {
 		return err
 	}
@@ -102,7 +109,7 @@ func (m *Admin) sealLoad(ctx context.Context, id string, step storage.LoadStep) 
 
 // AbortLoad starts to erase the volume with the given UUID. It refuses a volume that hosts may have
 // used. A volume that no longer exists is not an error.
-func (m *Admin) AbortLoad(ctx context.Context, id string) error {
+func (m *Loader) AbortLoad(ctx context.Context, id string) error {
 	v := m.Storage().Volumes[id]
 	if v == nil {
 		return nil
@@ -115,7 +122,7 @@ func (m *Admin) AbortLoad(ctx context.Context, id string) error {
 }
 
 // loadFeature returns the route, the worker requests and the status entries of loads.
-func (m *Admin) loadFeature() feature.Feature {
+func (m *Loader) loadFeature() feature.Feature {
 	return feature.Feature{
 		Routes:         func(mux *httpapi.Router) { httpapi.Change(mux, api.RouteAcceptVolume, m.volumeAccept) },
 		WorkerRequests: feature.All(m.applyLoad, ipc.LoadProgress, ipc.LoadEnd),
@@ -123,7 +130,7 @@ func (m *Admin) loadFeature() feature.Feature {
 	}
 }
 
-func (m *Admin) applyLoad(ctx context.Context, from string, q ipc.Request) (uint64, error) {
+func (m *Loader) applyLoad(ctx context.Context, from string, q ipc.Request) (uint64, error) {
 	var b ipc.VolumeRequest
 	if err := json.Unmarshal(q.Body, &b); err != nil {
 		return 0, api.Errorf(api.CodeUsage, "", "decode worker request %s: %v", q.Kind, err)
@@ -199,8 +206,8 @@ func loadProblems(p status.View) (out []api.Problem) {
 }
 
 // volumeAccept gives an incomplete volume to the hosts as it is.
-func (m *Admin) volumeAccept(ctx context.Context, who api.Principal, req api.ByName) (api.Done, error) {
-	v, err := m.findVolume(who, req.Name)
+func (m *Loader) volumeAccept(ctx context.Context, who api.Principal, req api.ByName) (api.Done, error) {
+	v, err := m.catalog.findVolume(who, req.Name)
 	switch {
 	case err != nil:
 		return api.Done{}, err

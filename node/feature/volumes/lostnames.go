@@ -48,7 +48,7 @@ func (t *tidyNodes) add(node string, now tidyNode) {
 }
 
 // Strays returns the replicas of unrecorded volumes on the nodes that respond quickly, by node and UUID.
-func (m *Admin) Strays(ctx context.Context) map[string]map[string]backup.Stray {
+func (m *Stores) Strays(ctx context.Context) map[string]map[string]backup.Stray {
 	ctx, cancel := context.WithTimeout(ctx, strayTimeout)
 	defer cancel()
 	current := map[string]tidyNode{}
@@ -69,11 +69,11 @@ func (m *Admin) Strays(ctx context.Context) map[string]map[string]backup.Stray {
 // refuseLostName returns an error if a node that responds has the data of a lost volume with the name
 // that c requests. An application that repeats the creation would take the new volume for the old
 // one (SAFETY §6.21). The user of a backing store, an image or a backup has chosen the contents.
-func (m *Admin) refuseLostName(ctx context.Context, c *creation) error {
+func (m *Creator) refuseLostName(ctx context.Context, c *creation) error {
 	if c.Store != "" || c.loaded {
 		return nil
 	}
-	for _, strays := range m.Strays(ctx) {
+	for _, strays := range m.stores.Strays(ctx) {
 		for _, s := range strays {
 			if s.HasData() && c.Name != "" && s.Label.Name == c.Name {
 				return api.Errorf(api.CodeRefused, recovery.ListCommand(c.Name)+", as an administrator; with --from and --as NAME, that frees the name",

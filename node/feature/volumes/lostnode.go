@@ -13,7 +13,7 @@ import (
 )
 
 // DetachFromLostNode commits one step of the replacement of a node.
-func (m *Admin) DetachFromLostNode(ctx context.Context, d placement.Detachment, node string) error {
+func (m *Replicas) DetachFromLostNode(ctx context.Context, d placement.Detachment, node string) error {
 	v, reason := d.Volume, "a user has replaced node "+node
 	if d.Keep {
 		return nil
@@ -33,8 +33,8 @@ func (m *Admin) DetachFromLostNode(ctx context.Context, d placement.Detachment, 
 	}
 	m.Event("volume.given-up", "volume "+v.Name+" was deleted, because its data was lost with node "+node,
 		map[string]any{"volume": v.Name, "uuid": v.Config.UUID, "node": node})
-	m.removeAbandoned(ctx)
-	m.AwaitVolume(ctx, v.Config.UUID, func(*storage.Volume) bool { return false })
+	m.deleter.removeAbandoned(ctx)
+	m.catalog.AwaitVolume(ctx, v.Config.UUID, func(*storage.Volume) bool { return false })
 	if ctx.Err() != nil {
 		return api.Errorf(api.CodeTimeout, advice.Run("node replace %s", node), "volume %s is still being deleted", v.Name)
 	}

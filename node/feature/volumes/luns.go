@@ -19,8 +19,8 @@ import (
 
 // CreateLUN handles a request for a LUN. It also creates the volume if the request has a size or a
 // backing store.
-func (m *Admin) CreateLUN(ctx context.Context, who api.Principal, q api.LUNCreate) (api.LUN, error) {
-	iqn, err := m.TargetIQN(q.Target)
+func (m *Creator) CreateLUN(ctx context.Context, who api.Principal, q api.LUNCreate) (api.LUN, error) {
+	iqn, err := m.catalog.TargetIQN(q.Target)
 	if err != nil {
 		return api.LUN{}, err
 	}
@@ -45,22 +45,22 @@ func (m *Admin) CreateLUN(ctx context.Context, who api.Principal, q api.LUNCreat
 	if q.MinReplicas != 0 {
 		return api.LUN{}, api.Errorf(api.CodeUsage, "clusteradm lun create --help", "min_replicas applies only to a new volume")
 	}
-	v, err := m.findVolume(who, q.Volume)
+	v, err := m.catalog.findVolume(who, q.Volume)
 	if err != nil {
 		return api.LUN{}, err
 	}
 	if q.RequestID, err = requestID("", q.RequestID); err != nil {
 		return api.LUN{}, err
 	}
-	m.awaitSources(ctx, &v)
+	m.catalog.awaitSources(ctx, &v)
 	// The lock keeps two concurrent requests with if_not_exists from creating two LUNs.
-	unlock, err := m.naming.Lock(ctx)
+	unlock, err := m.catalog.naming.Lock(ctx)
 	if err != nil {
 		return api.LUN{}, err
 	}
 	l, err := existingLUN(m.Storage(), iqn, &v, q)
 	if l == nil && err == nil {
-		err = placement.RefuseLUN(m.ReplicaView(), iqn, &v)
+		err = placement.RefuseLUN(m.catalog.ReplicaView(), iqn, &v)
 	}
 	if l == nil && err == nil {
 		c := storage.LunCreate{Request: q.RequestID, Target: iqn, Number: q.LUN, Volume: v.Config.UUID, ReadOnly: q.ReadOnly}
@@ -76,7 +76,7 @@ func (m *Admin) CreateLUN(ctx context.Context, who api.Principal, q api.LUNCreat
 }
 
 // lunOfNewVolume creates a volume and its LUN in one step.
-func (m *Admin) lunOfNewVolume(ctx context.Context, who api.Principal, iqn string, q api.LUNCreate) (api.LUN, error) {
+func (m *Creator) lunOfNewVolume(ctx context.Context, who api.Principal, iqn string, q api.LUNCreate) (api.LUN, error) {
 	c := creation{target: iqn, VolumeCreate: api.VolumeCreate{Name: q.Volume, Size: q.Size, BlockSize: q.BlockSize,
 		Replicas: q.Replicas, MinReplicas: q.MinReplicas, Node: q.Node, RequestID: q.RequestID,
 		IfNotExists: q.IfNotExists, Store: q.Store, Integrity: q.Integrity, Encrypted: q.Encrypted, Reserved: q.Reserved,
@@ -131,7 +131,7 @@ func existingLUN(s *storage.State, iqn string, v *storage.Volume, q api.LUNCreat
 
 // finishLUN marks a LUN as shared if the request asks for that, and returns the LUN's document with
 // the warnings about it.
-func (m *Admin) finishLUN(ctx context.Context, l storage.LUN, q api.LUNCreate, warning string) (api.LUN, error) {
+func (m *Creator) finishLUN(ctx context.Context, l storage.LUN, q api.LUNCreate, warning string) (api.LUN, error) {
 	if q.Shared && !l.Shared {
 		if _, err := m.Apply(ctx, storage.LunSet{Target: l.Target, Number: l.Number, Shared: &q.Shared}); err != nil {
 			return api.LUN{}, err
@@ -140,7 +140,7 @@ func (m *Admin) finishLUN(ctx context.Context, l storage.LUN, q api.LUNCreate, w
 	p := m.View(ctx)
 	if l.Request == q.RequestID { // if_not_exists has not found an older LUN
 		l.Shared = q.Shared
-		warning = advice.JoinWarnings(warning, m.SecondWriterWarning(l), reusedNumberWarning(p.Storage, l),
+		warning = advice.JoinWarnings(warning, m.catalog.SecondWriterWarning(l), reusedNumberWarning(p.Storage, l),
 			placement.FailoverWarning(p.Storage, l.Volume))
 		if q.LUN == storage.NextFree {
 			m.Cluster().Read(func(v machines.View) {
@@ -155,7 +155,7 @@ func (m *Admin) finishLUN(ctx context.Context, l storage.LUN, q api.LUNCreate, w
 
 // TargetIQN returns the IQN of the target that a user named. The name is either the full IQN or a
 // suffix that follows a dot or colon.
-func (m *Admin) TargetIQN(name string) (string, error) {
+func (m *Catalog) TargetIQN(name string) (string, error) {
 	var hits []string
 	m.Cluster().Read(func(v machines.View) {
 		for iqn := range v.Storage.Shared().Targets {

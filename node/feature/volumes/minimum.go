@@ -8,7 +8,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 )
 
-func (m *Admin) volumeMinInSync(ctx context.Context, who api.Principal, v *storage.Volume,
+func (m *Editor) volumeMinInSync(ctx context.Context, who api.Principal, v *storage.Volume,
 	q api.VolumeMinInSync) (api.Volume, error) {
 	if err := storage.CheckMinInSync(cmp.Or(q.Replicas, -1)); err != nil {
 		return api.Volume{}, api.Errorf(api.CodeUsage, "clusteradm volume min-in-sync --help",

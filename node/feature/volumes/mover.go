@@ -21,7 +21,7 @@ import (
 
 // mover moves the shared volumes that are stuck for one particular reason.
 type mover struct {
-	m        *Admin
+	m        *Primaries
 	stuck    func(machines.View, map[string]lease.Seen, *storage.Volume) bool
 	move     func(context.Context, *storage.Volume) error
 	schedule moveSchedule
@@ -59,7 +59,7 @@ func deadOwner(v machines.View, _ map[string]lease.Seen, x *storage.Volume) bool
 }
 
 // takeOver moves a volume from its dead primary to another node.
-func (m *Admin) takeOver(ctx context.Context, v *storage.Volume) error {
+func (m *Primaries) takeOver(ctx context.Context, v *storage.Volume) error {
 	to, err := m.successor(ctx, v, "")
 	if err != nil {
 		return err
@@ -84,7 +84,7 @@ func lostDisks(_ machines.View, leases map[string]lease.Seen, x *storage.Volume)
 // handOverFromLostDisks requests a handover from a volume's primary to a node that can access the
 // disks. As in every handover, the new node gets the volume only after the primary has closed the
 // disks and released the lock. If a disk hangs, the volume therefore does not move.
-func (m *Admin) handOverFromLostDisks(ctx context.Context, v *storage.Volume) error {
+func (m *Primaries) handOverFromLostDisks(ctx context.Context, v *storage.Volume) error {
 	if err := m.awaitLockspace(ctx, v, 0); err != nil {
 		return err
 	}

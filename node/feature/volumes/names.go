@@ -32,7 +32,7 @@ func (l *Mutex) Lock(ctx context.Context) (unlock func(), err error) {
 // applyNamed applies a command that gives a volume its name, unless check returns an error. The
 // state machine accepts the names that earlier releases accepted, so the leader checks the stricter
 // rules here, one command at a time.
-func (m *Admin) applyNamed(ctx context.Context, c fsm.Command, check func(*storage.Machine) error) error {
+func (m *Catalog) applyNamed(ctx context.Context, c fsm.Command, check func(*storage.Machine) error) error {
 	unlock, err := m.naming.Lock(ctx)
 	if err != nil {
 		return err

@@ -46,7 +46,7 @@ func (q *queue) enter(ctx context.Context) (leave func(), err error) {
 }
 
 // Queued returns a handler that runs h when the queue of changes of m has a free slot.
-func Queued[Q, R any](m *Admin, h httpapi.Func[Q, R]) httpapi.Func[Q, R] {
+func Queued[Q, R any](m *Catalog, h httpapi.Func[Q, R]) httpapi.Func[Q, R] {
 	return func(ctx context.Context, who api.Principal, q Q) (none R, _ error) {
 		leave, err := m.queue.enter(ctx)
 		if err != nil {

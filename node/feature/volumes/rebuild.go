@@ -15,7 +15,7 @@ import (
 // RebuildRecord updates the record v with those facts of a replica that are newer, and returns the
 // current record. A restore, a forced quorum, a forced promotion and an adoption all call it before
 // the replica serves (SAFETY §6.20). The replicas report their snapshots once they are open.
-func (m *Admin) RebuildRecord(ctx context.Context, v *storage.Volume, d storage.Derivation,
+func (m *Recorder) RebuildRecord(ctx context.Context, v *storage.Volume, d storage.Derivation,
 	facts storage.ReplicaFacts) (*storage.Volume, error) {
 	if facts.Label != nil {
 		facts.Label = resolveSettings(v, d, *facts.Label)
@@ -67,7 +67,7 @@ func detachedHosts(was, now *storage.Volume) (text string) {
 // ApplySettings gives the volume with the UUID id those of the settings that can change, with one
 // command for each. It neither enables the write cache nor lowers the minimum of in-sync replicas. It
 // returns a warning about the settings that it could not apply.
-func (m *Admin) ApplySettings(ctx context.Context, id string, want storage.Settings) (warning string) {
+func (m *Editor) ApplySettings(ctx context.Context, id string, want storage.Settings) (warning string) {
 	v := m.Storage().Volumes[id]
 	if v == nil {
 		return ""
@@ -104,7 +104,7 @@ func (m *Admin) ApplySettings(ctx context.Context, id string, want storage.Setti
 
 // rebuildFromReport handles the report of the replica on node that it is newer than the record v.
 // Only a replica whose data may be served can change the record.
-func (m *Admin) rebuildFromReport(ctx context.Context, v *storage.Volume, node string, facts storage.ReplicaFacts) (uint64, error) {
+func (m *Recorder) rebuildFromReport(ctx context.Context, v *storage.Volume, node string, facts storage.ReplicaFacts) (uint64, error) {
 	if !v.Config.InSync(node) {
 		return 0, api.Errorf(api.CodeConflict, "", "the replica of volume %s on %s is not in sync", v.Name, node)
 	}

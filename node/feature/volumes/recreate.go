@@ -25,7 +25,7 @@ const eraseTime = 20 * time.Second
 // recreateReplica replaces an unusable replica with a new one on the same node, for example after a
 // disk replacement. It removes the old replica first, because a missing backing store is never
 // recreated while the record shows that it holds data.
-func (m *Admin) recreateReplica(ctx context.Context, who api.Principal, v *storage.Volume,
+func (m *Replicas) recreateReplica(ctx context.Context, who api.Principal, v *storage.Volume,
 	spots []placement.StorageNode, node string, discard bool) (api.Done, error) {
 	if err := m.guardLastData(who, v, node); err != nil {
 		return api.Done{}, err
@@ -43,7 +43,7 @@ func (m *Admin) recreateReplica(ctx context.Context, who api.Principal, v *stora
 	if err := placement.TooLarge(spots, []string{node}, v.Config.Size); err != nil {
 		return api.Done{}, err
 	}
-	if err := m.probeDisk(ctx, node); err != nil {
+	if err := m.stores.probeDisk(ctx, node); err != nil {
 		return api.Done{}, api.Errorf(api.CodeRefused, "replace that disk, then repeat the command",
 			"no other storage node can take the replica of volume %s, and a test write to the disk of %s failed: %s",
 			v.Name, node, api.AsError(err).Message)
@@ -55,7 +55,7 @@ func (m *Admin) recreateReplica(ctx context.Context, who api.Principal, v *stora
 	limited, cancel := context.WithTimeout(ctx, eraseTime)
 	defer cancel()
 	again := advice.Run("volume replica add %s %s", v.Name, node)
-	if !m.AwaitVolume(limited, v.Config.UUID, func(x *storage.Volume) bool { return x.Dropped[node] == 0 }) {
+	if !m.catalog.AwaitVolume(limited, v.Config.UUID, func(x *storage.Volume) bool { return x.Dropped[node] == 0 }) {
 		return api.Done{}, api.Errorf(api.CodeTimeout, again, "node %s has not erased its old replica of volume %s yet", node, v.Name)
 	}
 	res, err := m.Apply(ctx, storage.ReplicaAdd{Request: uuid.NewString(), UUID: v.Config.UUID, Node: node,
@@ -71,7 +71,7 @@ func (m *Admin) recreateReplica(ctx context.Context, who api.Principal, v *stora
 }
 
 // probeDisk makes a node perform a test write in its volume directory.
-func (m *Admin) probeDisk(ctx context.Context, node string) error {
+func (m *Stores) probeDisk(ctx context.Context, node string) error {
 	if node == m.Self().Node {
 		return m.testVolumeDir()
 	}
@@ -85,7 +85,7 @@ func (m *Admin) probeDisk(ctx context.Context, node string) error {
 
 var routeDiskProbe = httpapi.NodeRoute[api.None, api.Done]("POST", PathDiskProbe, api.ForMembers)
 
-func (m *Admin) diskProbeHandler(context.Context, api.Principal, api.None) (api.Done, error) {
+func (m *Stores) diskProbeHandler(context.Context, api.Principal, api.None) (api.Done, error) {
 	if err := m.testVolumeDir(); err != nil {
 		return api.Done{}, api.Errorf(api.CodeRefused, "", "%v", err)
 	}
@@ -93,7 +93,7 @@ func (m *Admin) diskProbeHandler(context.Context, api.Principal, api.None) (api.
 }
 
 // checkMounted returns an error if the disk of this node's volume directory is not mounted.
-func (m *Admin) checkMounted() error {
+func (m *Stores) checkMounted() error {
 	err := volumedir.Dir{Path: m.Config.VolumeDir(), DataDir: m.Config.DataDir}.Check()
 	if errors.Is(err, volumedir.ErrUnmounted) {
 		return err
@@ -102,7 +102,7 @@ func (m *Admin) checkMounted() error {
 }
 
 // testVolumeDir returns an error if this node's volume directory cannot take a replica.
-func (m *Admin) testVolumeDir() error {
+func (m *Stores) testVolumeDir() error {
 	if err := m.checkMounted(); err != nil {
 		return err
 	}

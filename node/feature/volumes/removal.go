@@ -19,15 +19,15 @@ import (
 
 // refuseNeeded waits briefly until the replica on node is known to be dispensable, and returns an error
 // otherwise. A node that was just admitted has not yet reported the state of its replica.
-func (m *Admin) refuseNeeded(ctx context.Context, v *storage.Volume, node string) error {
+func (m *Replicas) refuseNeeded(ctx context.Context, v *storage.Volume, node string) error {
 	heard, cancel := context.WithTimeout(ctx, ReportTimeout)
 	defer cancel()
 	var spare bool
 	var stuck error
-	m.AwaitVolume(heard, v.Config.UUID, func(now *storage.Volume) bool {
+	m.catalog.AwaitVolume(heard, v.Config.UUID, func(now *storage.Volume) bool {
 		v, spare = now, m.isDispensable(now, node)
 		if !spare && v.Config.InSync(node) {
-			stuck = m.refuseStuck(ctx, v)
+			stuck = m.catalog.refuseStuck(ctx, v)
 		}
 		return spare || stuck != nil
 	})
@@ -39,13 +39,13 @@ func (m *Admin) refuseNeeded(ctx context.Context, v *storage.Volume, node string
 
 // removeDispensable removes a replica that refuseNeeded has accepted. It checks the replica again, because two
 // concurrent requests could each rely on the replica that the other one removes.
-func (m *Admin) removeDispensable(ctx context.Context, v *storage.Volume, node, reason string) (fsm.Result, error) {
+func (m *Replicas) removeDispensable(ctx context.Context, v *storage.Volume, node, reason string) (fsm.Result, error) {
 	return m.eraseDispensable(ctx, v, node, erasure.Replica(erasure.Requested, v, node, uuid.NewString(), reason))
 }
 
 // removeUnfinished removes a replica that the record lists as new, unless it has become in sync meanwhile. After
 // a forced quorum, such a replica may have the only data.
-func (m *Admin) removeUnfinished(ctx context.Context, v *storage.Volume, node string) error {
+func (m *Replicas) removeUnfinished(ctx context.Context, v *storage.Volume, node string) error {
 	if err := m.refuseNeeded(ctx, v, node); err != nil {
 		return err
 	}
@@ -55,7 +55,7 @@ func (m *Admin) removeUnfinished(ctx context.Context, v *storage.Volume, node st
 }
 
 // eraseDispensable commits the order for the replica on node if that replica is still dispensable.
-func (m *Admin) eraseDispensable(ctx context.Context, v *storage.Volume, node string, order erasure.Order) (fsm.Result, error) {
+func (m *Replicas) eraseDispensable(ctx context.Context, v *storage.Volume, node string, order erasure.Order) (fsm.Result, error) {
 	unlock, err := m.removing.Lock(ctx)
 	if err != nil {
 		return fsm.Result{}, err
@@ -69,9 +69,9 @@ func (m *Admin) eraseDispensable(ctx context.Context, v *storage.Volume, node st
 	return m.Erase(ctx, order)
 }
 
-func (m *Admin) neededError(v *storage.Volume, node string) error {
+func (m *Replicas) neededError(v *storage.Volume, node string) error {
 	next := advice.Run("volume status %s", v.Name)
-	if status.HasLastSourceData(m.ReplicaView(), v, node) {
+	if status.HasLastSourceData(m.catalog.ReplicaView(), v, node) {
 		return api.Errorf(api.CodeRefused, "clusteradm status", "cannot remove the replica: the source of clone %s is not available, "+
 			"and only the replica on %s has finished copying it. Bring the source back online, "+
 			"or move the replica with %s; if %[2]s is permanently lost, run %[4]s",
@@ -87,8 +87,8 @@ func (m *Admin) neededError(v *storage.Volume, node string) error {
 }
 
 // isDispensable reports whether the replica on node may be removed.
-func (m *Admin) isDispensable(v *storage.Volume, node string) bool {
-	p := m.ReplicaView()
+func (m *Replicas) isDispensable(v *storage.Volume, node string) bool {
+	p := m.catalog.ReplicaView()
 	hasReplica := v.State == storage.Ready && slices.Contains(v.Config.Members(), node)
 	return p.Assess(v).MayRemove(node) && !(hasReplica && status.HasLastSourceData(p, v, node))
 }

@@ -14,7 +14,7 @@ import (
 )
 
 // onlyN1InSync is threeCopies after n2 and n3 have left the in-sync set together.
-func onlyN1InSync(t *testing.T) (*Admin, *storage.Volume, func(node string, r ipc.VolumeReport)) {
+func onlyN1InSync(t *testing.T) (*Replicas, *storage.Volume, func(node string, r ipc.VolumeReport)) {
 	t.Helper()
 	m, v, says := threeCopies(t)
 	v, err := httpapi.Value[storage.Volume](m.Apply(t.Context(), storage.VolumeCAS{Request: "narrow", Epoch: v.Config.Epoch,
@@ -59,9 +59,9 @@ func TestFailingPrimaryNeedsOnlyReadableReplicas(t *testing.T) {
 // is available.
 func TestLastFilledReplicaOfACloneStays(t *testing.T) {
 	t.Parallel()
-	for name, setup := range map[string]func(*testing.T) (*Admin, *storage.Volume, func(string, ipc.VolumeReport)){
+	for name, setup := range map[string]func(*testing.T) (*Replicas, *storage.Volume, func(string, ipc.VolumeReport)){
 		"outdated": onlyN1InSync,
-		"in sync": func(t *testing.T) (*Admin, *storage.Volume, func(string, ipc.VolumeReport)) {
+		"in sync": func(t *testing.T) (*Replicas, *storage.Volume, func(string, ipc.VolumeReport)) {
 			m, v, says := threeCopies(t)
 			return m, &v, says
 		},
@@ -111,8 +111,8 @@ func TestAwaitedReplicaIsNotRemoved(t *testing.T) {
 	}
 }
 
-func threeCopies(t *testing.T, dead ...string) (*Admin, storage.Volume, func(node string, r ipc.VolumeReport)) {
+func threeCopies(t *testing.T, dead ...string) (*Replicas, storage.Volume, func(node string, r ipc.VolumeReport)) {
 	t.Helper()
 	deps, v, says := featuretest.ThreeReplicas(t, dead...)
-	return &Admin{Deps: deps}, v, says
+	return New(deps).Replicas, v, says
 }

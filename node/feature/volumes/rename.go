@@ -9,14 +9,14 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 )
 
-func (m *Admin) volumeRename(ctx context.Context, who api.Principal, v *storage.Volume,
+func (m *Editor) volumeRename(ctx context.Context, who api.Principal, v *storage.Volume,
 	q api.VolumeRename) (api.Volume, error) {
 	c := storage.VolumeRename{UUID: v.Config.UUID, From: v.Name, To: q.To}
 	p := m.View(ctx)
 	if c.To == c.From {
 		return showVolume(p, who, c.UUID)
 	}
-	if err := m.applyNamed(ctx, c, func(s *storage.Machine) error {
+	if err := m.catalog.applyNamed(ctx, c, func(s *storage.Machine) error {
 		return checkNameOf(s, who, c.UUID, c.To, v.Owner, advice.Run("volume rename %s NAME", v.Name))
 	}); err != nil {
 		return api.Volume{}, err

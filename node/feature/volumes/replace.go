@@ -48,7 +48,7 @@ func UnusedIdentity(name string) (storage.Identity, error) {
 
 // CheckReplace returns an error if a volume of the given size and block size could not replace the
 // original of c now.
-func (m *Admin) CheckReplace(ctx context.Context, c *storage.VolumeReplace, size int64, blockSize int) (err error) {
+func (m *Loader) CheckReplace(ctx context.Context, c *storage.VolumeReplace, size int64, blockSize int) (err error) {
 	m.Cluster().Read(func(v machines.View) {
 		err = cmp.Or(v.Storage.CheckReplace(c, size, blockSize), checkRestoredName(v.Storage, c))
 	})
@@ -68,7 +68,7 @@ func checkRestoredName(s *storage.Machine, c *storage.VolumeReplace) error {
 
 // refuseUsersOfOriginal is the guard of a rollback. It ignores the hosts on which Replace unmounts a managed
 // filesystem.
-func (m *Admin) refuseUsersOfOriginal(ctx context.Context, c *storage.VolumeReplace) error {
+func (m *Loader) refuseUsersOfOriginal(ctx context.Context, c *storage.VolumeReplace) error {
 	old := m.Storage().Volumes[c.Old]
 	if old == nil {
 		return nil
@@ -89,7 +89,7 @@ func (m *Admin) refuseUsersOfOriginal(ctx context.Context, c *storage.VolumeRepl
 }
 
 // Replace applies c, unless a user of the original refuses. It unmounts a managed filesystem first.
-func (m *Admin) Replace(ctx context.Context, c storage.VolumeReplace) error {
+func (m *Loader) Replace(ctx context.Context, c storage.VolumeReplace) error {
 	v := m.Storage().Volumes[c.Kept.By]
 	if v == nil {
 		return status.VolumeNotFound(c.Kept.By)
@@ -108,7 +108,7 @@ func (m *Admin) Replace(ctx context.Context, c storage.VolumeReplace) error {
 			return err
 		}
 	}
-	if err := m.applyNamed(ctx, c, func(s *storage.Machine) error { return checkRestoredName(s, &c) }); err != nil {
+	if err := m.catalog.applyNamed(ctx, c, func(s *storage.Machine) error { return checkRestoredName(s, &c) }); err != nil {
 		return err
 	}
 	if old != nil {
@@ -120,7 +120,7 @@ func (m *Admin) Replace(ctx context.Context, c storage.VolumeReplace) error {
 
 // FinishReplace is FinishLoad after Replace. It first waits until the primary of the original no longer
 // exports it, because a host with several paths could otherwise reach both volumes under one WWID.
-func (m *Admin) FinishReplace(ctx context.Context, c storage.VolumeReplace) error {
+func (m *Loader) FinishReplace(ctx context.Context, c storage.VolumeReplace) error {
 	for old := m.Storage().Volumes[c.Old]; old != nil && old.Replaced != nil; {
 		l := m.Table.Leases()[old.Config.Primary]
 		if w := l.Workers[string(ipc.Storage)]; l.Left <= 0 || w.State == "down" || w.Index >= old.Changed {

@@ -23,7 +23,7 @@ import (
 const PathReplicaMetadata = "/v1/cluster/copies"
 
 // StoragePeers returns the active nodes with the storage role.
-func (m *Admin) StoragePeers() (out []localnode.Peer) {
+func (m *Stores) StoragePeers() (out []localnode.Peer) {
 	m.Cluster().Read(func(v machines.View) {
 		for _, r := range v.Members.State().List() {
 			if r.Active() && r.Roles.Storage {
@@ -35,7 +35,7 @@ func (m *Admin) StoragePeers() (out []localnode.Peer) {
 }
 
 // ReplicasOn returns the result of backup.ReadReplicas on one node, which may be this one.
-func (m *Admin) ReplicasOn(ctx context.Context, node string, own map[string]bool) (map[string]recovery.Metadata, error) {
+func (m *Stores) ReplicasOn(ctx context.Context, node string, own map[string]bool) (map[string]recovery.Metadata, error) {
 	if node == m.Self().Node {
 		return backup.ReadReplicas(m.Config.VolumeDir(), m.Boot, own), nil
 	}
@@ -55,7 +55,7 @@ var routeStrays = httpapi.NodeRoute[api.None, map[string]backup.Stray]("GET", Pa
 var routeReplicaMetadata = httpapi.NodeRoute[map[string]bool, map[string]recovery.Metadata]("POST", PathReplicaMetadata, api.ForMembers)
 
 // replicaFileRoutes registers the routes on which a node describes the files of its replicas.
-func (m *Admin) replicaFileRoutes(mux *httpapi.Router) {
+func (m *Stores) replicaFileRoutes(mux *httpapi.Router) {
 	httpapi.Direct(mux, routeReplicaMetadata, m.replicaMetadata)
 	httpapi.Direct(mux, routeStrays, func(context.Context, api.Principal, api.None) (map[string]backup.Stray, error) {
 		all, err := m.strays()
@@ -69,7 +69,7 @@ func (m *Admin) replicaFileRoutes(mux *httpapi.Router) {
 
 // replicaMetadata returns the metadata of this node's replicas of the requested volumes. The
 // request states for each volume UUID whether the replica's data is stored next to its metadata.
-func (m *Admin) replicaMetadata(_ context.Context, _ api.Principal, q map[string]bool) (map[string]recovery.Metadata, error) {
+func (m *Stores) replicaMetadata(_ context.Context, _ api.Principal, q map[string]bool) (map[string]recovery.Metadata, error) {
 	for id := range q {
 		if uuid.Validate(id) != nil {
 			return nil, api.Errorf(api.CodeUsage, "", "invalid volume ID %q: must be a UUID", id)
@@ -83,7 +83,7 @@ func (m *Admin) replicaMetadata(_ context.Context, _ api.Principal, q map[string
 }
 
 // inActiveFormat returns c without the fields that other nodes may not know yet.
-func (m *Admin) inActiveFormat(c recovery.Metadata) recovery.Metadata {
+func (m *Stores) inActiveFormat(c recovery.Metadata) recovery.Metadata {
 	if m.Format() < clusterformat.Recovery {
 		c.Written = time.Time{}
 	}
@@ -91,7 +91,7 @@ func (m *Admin) inActiveFormat(c recovery.Metadata) recovery.Metadata {
 }
 
 // strays returns the replicas on this node's disk that the cluster state has no record of.
-func (m *Admin) strays() (map[string]backup.Stray, error) {
+func (m *Stores) strays() (map[string]backup.Stray, error) {
 	// The directory underneath an unmounted disk says nothing about the node's replicas.
 	if err := m.checkMounted(); err != nil {
 		return nil, err
@@ -104,7 +104,7 @@ func (m *Admin) strays() (map[string]backup.Stray, error) {
 }
 
 // StraysOn returns the stray replicas of one node.
-func (m *Admin) StraysOn(ctx context.Context, p localnode.Peer) (map[string]backup.Stray, error) {
+func (m *Stores) StraysOn(ctx context.Context, p localnode.Peer) (map[string]backup.Stray, error) {
 	if p.Name == m.Self().Node {
 		return m.strays()
 	}
@@ -112,7 +112,7 @@ func (m *Admin) StraysOn(ctx context.Context, p localnode.Peer) (map[string]back
 }
 
 // NodeWithoutDisk returns an online node whose data disk is not mounted, or "".
-func (m *Admin) NodeWithoutDisk() string {
+func (m *Stores) NodeWithoutDisk() string {
 	leases := m.Table.Leases()
 	for _, node := range slices.Sorted(maps.Keys(leases)) {
 		if leases[node].Left > 0 && status.StorageUnmounted(leases[node]) {

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/google/uuid"
 
@@ -14,13 +13,25 @@ import (
 	"github.com/blockhouse-san/blockhouse/block/replica"
 	"github.com/blockhouse-san/blockhouse/block/replica/core"
 	"github.com/blockhouse-san/blockhouse/internal/advice"
-	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
 	"github.com/blockhouse-san/blockhouse/node/core/leader"
 	"github.com/blockhouse-san/blockhouse/node/core/placement"
 	"github.com/blockhouse-san/blockhouse/node/erasure"
+	"github.com/blockhouse-san/blockhouse/node/feature"
 )
+
+// Replicas adds, replaces and removes the replicas of volumes.
+type Replicas struct {
+	feature.Deps
+	catalog   *Catalog
+	stores    *Stores
+	primaries *Primaries
+	deleter   *Deleter
+
+	// removing is held from the last check of a replica until the Raft log has recorded its removal.
+	removing Mutex
+}
 
 // PathDrain is the route on which a node that is about to stop requests the handover of its
 // volumes.
@@ -32,69 +43,17 @@ const (
 	PathDiskProbe  = "/v1/cluster/disk-probe"
 )
 
-// replicaRoutes registers the handlers for replicated volumes.
-func (m *Admin) replicaRoutes(mux *httpapi.Router) {
-	httpapi.Change(mux, api.RouteHandOverVolume, OfVolume(m, m.volumeHandover))
-	httpapi.Change(mux, api.RouteAddReplica, m.addReplica)
-	httpapi.Change(mux, api.RouteRemoveReplica, m.replicaRemove)
-	httpapi.Change(mux, api.RouteResizeVolume, OfVolume(m, m.volumeResize))
-	httpapi.Change(mux, api.RouteSetVolumeSettings, OfVolume(m, m.volumeSet))
-	httpapi.Change(mux, api.RouteLimitVolume, OfVolume(m, m.volumeLimit))
-	httpapi.Change(mux, api.RouteSetVolumeCache, OfVolume(m, m.volumeCache))
-	httpapi.Change(mux, api.RouteReserveVolume, OfVolume(m, m.volumeReserve))
-	httpapi.Change(mux, api.RouteSetMinInSync, OfVolume(m, m.volumeMinInSync))
-	httpapi.Change(mux, routeDrain, m.DrainHandler)
-	// These routes are handled locally and are not forwarded to the leader.
-	httpapi.Direct(mux, routeStoreProbe, m.storeProbeHandler)
-	httpapi.Direct(mux, routeDiskProbe, m.diskProbeHandler)
-}
-
-// OfVolume returns a handler that calls h with the volume that the path of the request names.
-func OfVolume[B, R any](m *Admin,
-	h func(ctx context.Context, who api.Principal, v *storage.Volume, q B) (R, error)) httpapi.Func[api.Named[B], R] {
-	return func(ctx context.Context, who api.Principal, req api.Named[B]) (none R, _ error) {
-		v, err := m.findVolume(who, req.Name)
-		if err != nil {
-			return none, err
-		}
-		return h(ctx, who, &v, req.Body)
-	}
-}
-
-func (m *Admin) addReplica(ctx context.Context, who api.Principal, req api.ReplicaAddition) (api.Done, error) {
-	v, err := m.findVolume(who, req.Name)
+func (m *Replicas) addReplica(ctx context.Context, who api.Principal, req api.ReplicaAddition) (api.Done, error) {
+	v, err := m.catalog.findVolume(who, req.Name)
 	if err != nil {
 		return api.Done{}, err
 	}
 	return m.replicaAdd(ctx, who, &v, req.Body, req.DiscardSnapshots)
 }
 
-// AwaitVolume waits until ok returns true for the volume's record. It returns false if the volume
-// does not exist or ctx is done.
-func (m *Admin) AwaitVolume(ctx context.Context, id string, ok func(v *storage.Volume) bool) bool {
-	for {
-		_, _, next := m.Cluster().Changed()
-		var v storage.Volume
-		var there bool
-		m.Cluster().Read(func(w machines.View) { v, there = w.Storage.Volume(id) })
-		if !there {
-			return false
-		}
-		if ok(&v) {
-			return true
-		}
-		select {
-		case <-next:
-		case <-time.After(10 * time.Millisecond): // reports arrive with lease renewals, not through the Raft log
-		case <-ctx.Done():
-			return false
-		}
-	}
-}
-
-func (m *Admin) replicaAdd(ctx context.Context, who api.Principal, v *storage.Volume, q api.ReplicaAdd,
+func (m *Replicas) replicaAdd(ctx context.Context, who api.Principal, v *storage.Volume, q api.ReplicaAdd,
 	discard bool) (api.Done, error) {
-	v = m.AwaitReports(ctx, v)
+	v = m.catalog.AwaitReports(ctx, v)
 	spots, _ := m.Lead.StorageNodes()
 	if q.Replaces != "" && !slices.Contains(v.Config.Members(), q.Replaces) {
 		return api.Done{}, api.Errorf(api.CodeNotFound, advice.Run("volume replica add %s %s", v.Name, q.Replaces),
@@ -103,7 +62,7 @@ func (m *Admin) replicaAdd(ctx context.Context, who api.Principal, v *storage.Vo
 	if by := v.Replacing[q.Replaces]; by != "" {
 		text := fmt.Sprintf("the replica of volume %s on %s is already being replaced by one on %s", v.Name, q.Replaces, by)
 		record, _ := m.Record(by)
-		works := record.Active() && !m.Assess(v).IsBroken(by)
+		works := record.Active() && !m.catalog.Assess(v).IsBroken(by)
 		if !works {
 			text += ", which is down or cannot use its replica"
 		}
@@ -120,13 +79,13 @@ func (m *Admin) replicaAdd(ctx context.Context, who api.Principal, v *storage.Vo
 		return api.Done{}, api.Errorf(api.CodeRefused, w.Next,
 			"add a replica of volume %s: %s; a copy of the wrong replica would outvote the correct one", v.Name, w.Cause)
 	}
-	if q.Node != "" && q.Node == q.Replaces && m.Assess(v).IsBroken(q.Node) {
+	if q.Node != "" && q.Node == q.Replaces && m.catalog.Assess(v).IsBroken(q.Node) {
 		return m.recreateReplica(ctx, who, v, spots, q.Node, discard)
 	}
 	if q.Node == "" {
 		node, err := placement.ChooseAnother(m.Lead.Paths().ForReplica(v, spots), v, q.Replaces)
 		switch {
-		case err != nil && q.Replaces != "" && m.Assess(v).IsBroken(q.Replaces):
+		case err != nil && q.Replaces != "" && m.catalog.Assess(v).IsBroken(q.Replaces):
 			return m.recreateReplica(ctx, who, v, spots, q.Replaces, discard)
 		case err != nil && api.AsError(err).Code == api.CodeRefused:
 			return api.Done{}, err // the online nodes have no space for the replica
@@ -144,7 +103,7 @@ func (m *Admin) replicaAdd(ctx context.Context, who api.Principal, v *storage.Vo
 		return api.Done{}, err
 	}
 	if v.IsReserved() {
-		if err := m.keepDeleted(v.Config.UUID, v.ReservedSize(), []string{q.Node}); err != nil {
+		if err := m.catalog.keepDeleted(v.Config.UUID, v.ReservedSize(), []string{q.Node}); err != nil {
 			return api.Done{}, err
 		}
 	}
@@ -185,7 +144,7 @@ func (m *Admin) replicaAdd(ctx context.Context, who api.Principal, v *storage.Vo
 
 // approveReplacement lets the leader remove the replica on old, which may be empty, even while automatic
 // erasure is paused.
-func (m *Admin) approveReplacement(ctx context.Context, v *storage.Volume, old string) error {
+func (m *Replicas) approveReplacement(ctx context.Context, v *storage.Volume, old string) error {
 	return leader.ApproveMoves(ctx, m.Host, api.Move{Kind: api.MoveReplica, UUID: v.Config.UUID, From: old})
 }
 
@@ -213,12 +172,12 @@ func checkReplicaAdd(v *storage.Volume, q api.ReplicaAdd) error {
 	return nil
 }
 
-func (m *Admin) replicaRemove(ctx context.Context, who api.Principal, req api.ReplicaRemove) (api.Done, error) {
-	v, err := m.findVolume(who, req.Name)
+func (m *Replicas) replicaRemove(ctx context.Context, who api.Principal, req api.ReplicaRemove) (api.Done, error) {
+	v, err := m.catalog.findVolume(who, req.Name)
 	if err != nil {
 		return api.Done{}, err
 	}
-	v = *m.AwaitReports(ctx, &v)
+	v = *m.catalog.AwaitReports(ctx, &v)
 	if err := m.guardLastData(who, &v, req.Node); err != nil {
 		return api.Done{}, err
 	}
@@ -238,12 +197,12 @@ func (m *Admin) replicaRemove(ctx context.Context, who api.Principal, req api.Re
 
 // CheckReplicasOf returns an error if a volume needs its replica on a node that is about to leave. It
 // assumes that the node can hand each of its volumes over to the best other node.
-func (m *Admin) CheckReplicasOf(ctx context.Context, node string) error {
+func (m *Replicas) CheckReplicasOf(ctx context.Context, node string) error {
 	reported, cancel := context.WithTimeout(ctx, m.Config.Times().TTL)
 	defer cancel()
 	for _, v := range m.Storage().Volumes {
 		if v.Config.Primary == node { // a leader that has just taken over from node knows no destination yet
-			m.AwaitReports(reported, v)
+			m.catalog.AwaitReports(reported, v)
 		}
 	}
 	spots, vols := m.Lead.StorageNodes()
@@ -265,10 +224,10 @@ func (m *Admin) CheckReplicasOf(ctx context.Context, node string) error {
 
 // RemoveReplicasOf hands over the volumes of a node that is leaving the cluster, and removes its replicas. The caller has
 // called CheckReplicasOf, so that it stops midway only if a volume changes meanwhile.
-func (m *Admin) RemoveReplicasOf(ctx context.Context, node string) error {
+func (m *Replicas) RemoveReplicasOf(ctx context.Context, node string) error {
 	draining, cancel := context.WithTimeout(ctx, leader.DrainTime)
 	defer cancel()
-	if _, err := m.drainNode(draining, node); err != nil {
+	if _, err := m.primaries.drainNode(draining, node); err != nil {
 		return err
 	}
 	if err := m.CheckReplicasOf(ctx, node); err != nil { // this waits for the reports of the new primaries
@@ -288,7 +247,7 @@ func (m *Admin) RemoveReplicasOf(ctx context.Context, node string) error {
 
 // emitConfigEvents emits the events for a change that a member made to a volume's replica
 // configuration.
-func (m *Admin) emitConfigEvents(name string, was, is *replica.Config) {
+func (m *Recorder) emitConfigEvents(name string, was, is *replica.Config) {
 	data := func(node string) map[string]any {
 		return map[string]any{"volume": name, "node": node, "epoch": is.Epoch, "isr": is.ISR}
 	}

@@ -45,9 +45,9 @@ func TestReplaceAReplicaThatIsBeingReplaced(t *testing.T) {
 		table := lease.NewTable(detect.Default(time.Second), clock)
 		table.Lead()
 		table.RecordRenewal(lease.Renewal{Node: "n3", Incarnation: 1, BootID: "b"}, 1, nil)
-		m := &Admin{Deps: feature.Deps{Base: h.Base(), Table: table,
+		m := New(feature.Deps{Base: h.Base(), Table: table,
 			Lead: leader.New(t.Context(), leader.Deps{Base: h.Base(), Table: table}),
-			View: func(context.Context) status.View { return status.View{} }}}
+			View: func(context.Context) status.View { return status.View{} }}).Replicas
 
 		_, vols := m.Lead.StorageNodes()
 		if _, err := m.replicaAdd(t.Context(), api.Principal{}, vols[id], api.ReplicaAdd{Node: c.node, Replaces: "n1"}, false); err != nil {

@@ -12,7 +12,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/ipc"
 )
 
-func (m *Admin) volumeReserve(ctx context.Context, who api.Principal, v *storage.Volume,
+func (m *Editor) volumeReserve(ctx context.Context, who api.Principal, v *storage.Volume,
 	q api.VolumeReserve) (api.Volume, error) {
 	var size int64
 	if q.Reserved {
@@ -26,7 +26,7 @@ func (m *Admin) volumeReserve(ctx context.Context, who api.Principal, v *storage
 
 // ReserveByDefault reserves the space of the volume that a request ID has created, unless that was
 // already decided. It returns a warning if the volume stays thin-provisioned.
-func (m *Admin) ReserveByDefault(ctx context.Context, requestID string) (warning string) {
+func (m *Editor) ReserveByDefault(ctx context.Context, requestID string) (warning string) {
 	s := m.Storage()
 	v := s.Volumes[s.MadeBy(requestID)]
 	if v == nil || v.Reserve.Index != 0 {
@@ -58,7 +58,7 @@ func (c *creation) checkReserve() error {
 
 // reserve makes the replicas of a volume reserve space for size bytes, or none if size is 0. If a
 // running replica cannot, it restores the previous reservation and returns an error.
-func (m *Admin) reserve(ctx context.Context, id string, size int64) error {
+func (m *Editor) reserve(ctx context.Context, id string, size int64) error {
 	unlock, err := m.reserving.Lock(ctx)
 	if err != nil {
 		return err
@@ -69,7 +69,7 @@ func (m *Admin) reserve(ctx context.Context, id string, size int64) error {
 		return api.Errorf(api.CodeNotFound, "clusteradm volume list", "the volume was deleted in the meantime")
 	}
 	if size > was.Reserve.Bytes {
-		if err := m.keepDeleted(id, size, was.Config.Members()); err != nil {
+		if err := m.catalog.keepDeleted(id, size, was.Config.Members()); err != nil {
 			return err
 		}
 	}
@@ -82,7 +82,7 @@ func (m *Admin) reserve(ctx context.Context, id string, size int64) error {
 
 // keepDeleted returns an error if a reservation of size bytes for the volume id would make one of the nodes erase a
 // deleted volume.
-func (m *Admin) keepDeleted(id string, size int64, nodes []string) error {
+func (m *Catalog) keepDeleted(id string, size int64, nodes []string) error {
 	leases := m.Table.Leases()
 	for _, node := range nodes {
 		missing := size
@@ -96,17 +96,17 @@ func (m *Admin) keepDeleted(id string, size int64, nodes []string) error {
 	return nil
 }
 
-func (m *Admin) applyReserve(ctx context.Context, id string, size int64) error {
+func (m *Editor) applyReserve(ctx context.Context, id string, size int64) error {
 	v, err := httpapi.Value[storage.Volume](m.Apply(ctx, storage.VolumeReserve{UUID: id, Bytes: size}))
 	if err != nil {
 		return err
 	}
-	return m.awaitReserve(ctx, &v)
+	return m.catalog.awaitReserve(ctx, &v)
 }
 
 // awaitReserve returns when every running replica has adjusted its space to the record v, or one of
 // them has failed to.
-func (m *Admin) awaitReserve(ctx context.Context, v *storage.Volume) (err error) {
+func (m *Catalog) awaitReserve(ctx context.Context, v *storage.Volume) (err error) {
 	done := m.AwaitVolume(ctx, v.Config.UUID, func(now *storage.Volume) bool {
 		leases, all := m.Table.Leases(), true
 		for _, node := range now.Config.Members() {

@@ -21,7 +21,7 @@ func TestReserveWaitsForTheFirstReport(t *testing.T) {
 	h := localnodetest.Lead(t, t.TempDir(), clock)
 	localnodetest.Populate(t, h.Raft)
 	id := localnodetest.Volume(t, h.Raft, "n1")
-	m := &Admin{Deps: feature.Deps{Base: h.Base(), Table: lease.NewTable(detect.Default(2*time.Second), clock)}}
+	m := &Catalog{Deps: feature.Deps{Base: h.Base(), Table: lease.NewTable(detect.Default(2*time.Second), clock)}}
 	m.Table.Lead()
 	expired, cancel := context.WithCancel(t.Context())
 	cancel()

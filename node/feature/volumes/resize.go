@@ -18,7 +18,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/feature/allowance"
 )
 
-func (m *Admin) volumeResize(ctx context.Context, who api.Principal, v *storage.Volume,
+func (m *Editor) volumeResize(ctx context.Context, who api.Principal, v *storage.Volume,
 	q api.VolumeResize) (api.Volume, error) {
 	if err := v.CheckNotHidden("resize volume"); err != nil { // before the replicas reserve space
 		return api.Volume{}, err
@@ -44,7 +44,7 @@ func (m *Admin) volumeResize(ctx context.Context, who api.Principal, v *storage.
 	}
 
 	var now storage.Volume
-	there := m.AwaitVolume(ctx, v.Config.UUID, func(x *storage.Volume) bool {
+	there := m.catalog.AwaitVolume(ctx, v.Config.UUID, func(x *storage.Volume) bool {
 		now = *x
 		return x.Config.Size >= q.Size || x.Config.Want != q.Size
 	})
@@ -64,14 +64,14 @@ func (m *Admin) volumeResize(ctx context.Context, who api.Principal, v *storage.
 			v.Config.Size), map[string]any{"volume": v.Name, "size": q.Size})
 	}
 	a, err := showVolume(m.View(ctx), who, v.Config.UUID)
-	a.Warning = m.thinWarning(&a, v.Config.Size)
+	a.Warning = m.catalog.thinWarning(&a, v.Config.Size)
 	return a, err
 }
 
 // checkResize returns an error if the volume's backing stores cannot have the requested size. If
 // *size is 0 and the volume is on a user-specified backing store, it sets *size to the size of that
 // store.
-func (m *Admin) checkResize(ctx context.Context, v *storage.Volume, size *int64) error {
+func (m *Editor) checkResize(ctx context.Context, v *storage.Volume, size *int64) error {
 	if *size == 0 && v.Store == "" {
 		return api.Errorf(api.CodeUsage, advice.Run("volume resize %s --size SIZE", v.Name), "volume resize: --size is missing")
 	}
@@ -94,7 +94,7 @@ func (m *Admin) checkResize(ctx context.Context, v *storage.Volume, size *int64)
 		return placement.TooLarge(spots, v.Config.Members(), *size)
 	}
 
-	got, err := m.probeOn(ctx, v.Config.Primary,
+	got, err := m.stores.probeOn(ctx, v.Config.Primary,
 		StoreProbe{Store: v.Store, BlockSize: v.Config.BlockSize, Look: true})
 	if err != nil {
 		return err
@@ -149,4 +149,11 @@ func storeSize(ctx context.Context, u *storeurl.URL, blockSize int, recorded str
 		return d.Info().Size, d.Close()
 	}
 	return 0, api.Errorf(api.CodeRefused, "", "backing store %s cannot be resized", u)
+}
+
+// ResizeVolume grows a volume to size bytes, and returns the warning for the caller.
+func (m *Editor) ResizeVolume(ctx context.Context, who api.Principal, v *storage.Volume,
+	size int64) (warning string, err error) {
+	shown, err := m.volumeResize(ctx, who, v, api.VolumeResize{Size: size})
+	return shown.Warning, err
 }

@@ -17,7 +17,7 @@ type serviceIndex struct {
 }
 
 // servicesByVolume returns the index, which is empty for a principal that may not see services.
-func (m *Admin) servicesByVolume(who api.Principal) (index serviceIndex) {
+func (m *Lister) servicesByVolume(who api.Principal) (index serviceIndex) {
 	if who.Sees("") {
 		m.Cluster().Read(func(v machines.View) { index = indexServices(v.Services.State()) })
 	}

@@ -17,7 +17,7 @@ var routeSetAside = httpapi.NodeRoute[ipc.SetAsideRequest, ipc.SetAsideReply]("P
 
 // setAsideFeature returns the routes and the status entries of set-aside replicas. The cluster state
 // does not record them, because another rollback could discard that record.
-func (m *Admin) setAsideFeature() feature.Feature {
+func (m *Stores) setAsideFeature() feature.Feature {
 	return feature.Feature{
 		Routes: func(mux *httpapi.Router) {
 			httpapi.Direct(mux, routeSetAside, func(ctx context.Context, _ api.Principal, q ipc.SetAsideRequest) (ipc.SetAsideReply, error) {
@@ -28,7 +28,7 @@ func (m *Admin) setAsideFeature() feature.Feature {
 	}
 }
 
-func (m *Admin) querySetAside(ctx context.Context, q ipc.SetAsideRequest) (r ipc.SetAsideReply, err error) {
+func (m *Stores) querySetAside(ctx context.Context, q ipc.SetAsideRequest) (r ipc.SetAsideReply, err error) {
 	if err := ipc.Query(ctx, ipc.Socket(m.Config.RunDir, ipc.Storage), ipc.TSetAside, q, &r); err != nil {
 		return r, api.Errorf(api.CodeUnreachable, "clusteradm status", "the storage worker of %s did not respond: %v", m.Self().Node, err)
 	}
@@ -36,7 +36,7 @@ func (m *Admin) querySetAside(ctx context.Context, q ipc.SetAsideRequest) (r ipc
 }
 
 // RequestSetAside sends a request to the storage worker of a node, and returns its set-aside replicas.
-func (m *Admin) RequestSetAside(ctx context.Context, node string, op ipc.SetAsideOp, id string) ([]ipc.SetAside, error) {
+func (m *Stores) RequestSetAside(ctx context.Context, node string, op ipc.SetAsideOp, id string) ([]ipc.SetAside, error) {
 	q := ipc.SetAsideRequest{Op: op, ID: id}
 	var r ipc.SetAsideReply
 	p, err := m.Peer(node)

@@ -8,7 +8,18 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
+	"github.com/blockhouse-san/blockhouse/node/feature"
 )
+
+// Editor changes the name, the labels, the size and the settings of a volume.
+type Editor struct {
+	feature.Deps
+	catalog *Catalog
+	stores  *Stores
+
+	// reserving is held while a reservation of disk space changes, including its undo.
+	reserving Mutex
+}
 
 // requestedSettings returns the values in a request, and the names of the settings that it contains.
 func requestedSettings(q api.VolumeSettings) (s storage.Settings, names []string) {
@@ -44,13 +55,13 @@ func settingKey(name string) string {
 	return key
 }
 
-func (m *Admin) volumeSet(ctx context.Context, who api.Principal, v *storage.Volume, q api.VolumeSettings) (api.Volume, error) {
+func (m *Editor) volumeSet(ctx context.Context, who api.Principal, v *storage.Volume, q api.VolumeSettings) (api.Volume, error) {
 	return m.setSettings(ctx, who, v, q, "clusteradm volume set --help")
 }
 
 // setSettings changes the settings of v that q contains, and returns the volume. The routes for single
 // settings also call it. help is the command that explains the values.
-func (m *Admin) setSettings(ctx context.Context, who api.Principal, v *storage.Volume, q api.VolumeSettings,
+func (m *Editor) setSettings(ctx context.Context, who api.Principal, v *storage.Volume, q api.VolumeSettings,
 	help string) (api.Volume, error) {
 	want, names := requestedSettings(q)
 	if err := (&storage.VolumeSet{Names: names, Settings: want}).Validate(); err != nil {
@@ -87,7 +98,7 @@ func limitCeiling(who api.Principal, v *storage.Volume, limits storage.Limits) *
 
 // changeSettings gives v the named settings of want, and returns the Raft log index of the change.
 // ceiling is storage.VolumeSet.LimitCeiling.
-func (m *Admin) changeSettings(ctx context.Context, v *storage.Volume, want storage.Settings, ceiling *storage.Limits,
+func (m *Editor) changeSettings(ctx context.Context, v *storage.Volume, want storage.Settings, ceiling *storage.Limits,
 	names ...string) (index uint64, err error) {
 	want.MinInSync = storage.StoredMinInSync(want.MinInSync)
 	if slices.Contains(names, "WriteThrough") && v.WriteThrough && !want.WriteThrough {

@@ -22,7 +22,7 @@ import (
 // volume may move (see storage.VolumeMove).
 
 // lvOpener returns the means by which this node briefly opens shared logical volumes.
-func (m *Admin) lvOpener() lvmap.Here {
+func (m *Stores) lvOpener() lvmap.Here {
 	x := lvmap.Here{DLM: filepath.Join(m.Config.RunDir, dlm.SocketName), Note: "clusterd"}
 	m.Cluster().Read(func(v machines.View) { x.Cluster = v.Members.State().Name })
 	return x
@@ -43,7 +43,7 @@ func sharedLVOf(ctx context.Context, u *storeurl.URL) string {
 
 // refuseUnfencedPrimary returns an error without waiting if a shared volume cannot move because its
 // primary is lost and may still write to it.
-func (m *Admin) refuseUnfencedPrimary(v *storage.Volume) error {
+func (m *Primaries) refuseUnfencedPrimary(v *storage.Volume) error {
 	var w storage.Worker
 	var known, active bool
 	m.Cluster().Read(func(x machines.View) {
@@ -62,7 +62,7 @@ func (m *Admin) refuseUnfencedPrimary(v *storage.Volume) error {
 // awaitLockspace waits up to patience until the lockspace needed to open a shared volume grants
 // locks. If it does not, the error gives the reason. The current primary keeps serving while the
 // lockspace is stopped, but once it has closed the volume, no node could open the volume again.
-func (m *Admin) awaitLockspace(ctx context.Context, v *storage.Volume, patience time.Duration) error {
+func (m *Primaries) awaitLockspace(ctx context.Context, v *storage.Volume, patience time.Duration) error {
 	for end := m.Clock.Now().Add(patience); ; {
 		var err error
 		m.Cluster().Read(func(w machines.View) { err = checkLockspace(v, w.Locks.State()) })
@@ -88,19 +88,19 @@ func checkLockspace(v *storage.Volume, locks *lockspace.State) error {
 
 // handoverFailure returns the reason why node does not serve a shared volume that was handed over
 // to it. It returns "" if node has not become the primary.
-func (m *Admin) handoverFailure(id, node string) string {
+func (m *Primaries) handoverFailure(id, node string) string {
 	var now storage.Volume
 	m.Cluster().Read(func(v machines.View) { now, _ = v.Storage.Volume(id) })
 	if now.Config.Primary != node {
 		return ""
 	}
-	_, why := m.storeFailed(&now)
+	_, why := m.catalog.storeFailed(&now)
 	return cmp.Or(why, "the node did not open the volume in time")
 }
 
 // successor returns the next primary of a shared volume. This is the node to or, if to is empty, the
 // best of the other nodes. The chosen node must be able to access the disks.
-func (m *Admin) successor(ctx context.Context, v *storage.Volume, to string) (string, error) {
+func (m *Primaries) successor(ctx context.Context, v *storage.Volume, to string) (string, error) {
 	spots, _ := m.Lead.StorageNodes()
 	var nodes []string
 	for _, c := range m.Lead.Paths().Destinations(v, spots) {
@@ -117,10 +117,10 @@ func (m *Admin) successor(ctx context.Context, v *storage.Volume, to string) (st
 
 // firstWithDisks returns the first of the nodes that can access the disks of a shared volume. why is the
 // cause to report if there are no nodes.
-func (m *Admin) firstWithDisks(ctx context.Context, v *storage.Volume, nodes []string, why string) (string, error) {
+func (m *Primaries) firstWithDisks(ctx context.Context, v *storage.Volume, nodes []string, why string) (string, error) {
 	for _, node := range nodes {
 		pctx, cancel := context.WithTimeout(ctx, 10*time.Second)
-		got, err := m.probeOn(pctx, node, StoreProbe{Store: v.Store, BlockSize: v.Config.BlockSize, Look: true})
+		got, err := m.stores.probeOn(pctx, node, StoreProbe{Store: v.Store, BlockSize: v.Config.BlockSize, Look: true})
 		cancel()
 		switch {
 		case err != nil:

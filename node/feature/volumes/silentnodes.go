@@ -12,7 +12,7 @@ import (
 const responseTimeout = 2 * time.Second
 
 // responds reports whether the control process of a node handles a request.
-func (m *Admin) responds(ctx context.Context, node string) bool {
+func (m *Stores) responds(ctx context.Context, node string) bool {
 	ctx, cancel := context.WithTimeout(ctx, responseTimeout)
 	defer cancel()
 	_, err := m.ReplicasOn(ctx, node, map[string]bool{})

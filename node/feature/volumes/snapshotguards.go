@@ -8,7 +8,7 @@ import (
 
 // guardSnapshots refuses to erase the replica on node while it has the last copy of a snapshot,
 // unless an administrator accepts that.
-func (m *Admin) guardSnapshots(who api.Principal, v *storage.Volume, node string, discard bool) error {
+func (m *Replicas) guardSnapshots(who api.Principal, v *storage.Volume, node string, discard bool) error {
 	if discard {
 		return who.Require(api.RoleAdmin, "discard snapshots")
 	}

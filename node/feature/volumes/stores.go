@@ -21,9 +21,20 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
-	"github.com/blockhouse-san/blockhouse/node/erasure"
+	"github.com/blockhouse-san/blockhouse/node/core/lease"
+	"github.com/blockhouse-san/blockhouse/node/core/localnode"
 	"github.com/blockhouse-san/blockhouse/node/ipc"
 )
+
+// Stores inspects the backing stores and the replica files of the nodes.
+type Stores struct {
+	localnode.Base
+	Table *lease.Table
+	Life  func() uint64 // returns the incarnation of the cluster
+
+	// tidy lists the nodes that have no replica of an unrecorded volume.
+	tidy tidyNodes
+}
 
 // StoreProbe is a request that a node open a backing store in the same way as its worker will.
 type StoreProbe struct {
@@ -42,7 +53,7 @@ type StoreProbed struct {
 
 // probe checks that the backing store can be opened, and returns its size. It opens only the base
 // store and leaves the wrappers to the worker.
-func (m *Admin) probe(ctx context.Context, q StoreProbe) (StoreProbed, error) {
+func (m *Stores) probe(ctx context.Context, q StoreProbe) (StoreProbed, error) {
 	u, err := storeurl.Parse(q.Store)
 	if err != nil {
 		return StoreProbed{}, api.Errorf(api.CodeUsage, "", "%v", err)
@@ -79,7 +90,7 @@ func (m *Admin) probe(ctx context.Context, q StoreProbe) (StoreProbed, error) {
 }
 
 // recordedLV returns the UUID of the logical volume from which this node has served a store, or "".
-func (m *Admin) recordedLV(store string) string {
+func (m *Stores) recordedLV(store string) string {
 	for id, v := range m.Storage().Volumes {
 		if v.Store == store && v.Config.Primary == m.Self().Node {
 			lv, _ := volumedir.RecordedLV(m.Config.VolumeDir(), id) // without the UUID, the name decides
@@ -91,7 +102,7 @@ func (m *Admin) recordedLV(store string) string {
 
 // sameFile returns the name of the volume on this node whose backing store is the same file or
 // device as path, even under a different name.
-func (m *Admin) sameFile(path string) (name string) {
+func (m *Stores) sameFile(path string) (name string) {
 	st, err := os.Stat(path)
 	if err != nil {
 		return ""
@@ -113,7 +124,7 @@ func (m *Admin) sameFile(path string) (name string) {
 }
 
 // probeOn probes a backing store on the given node.
-func (m *Admin) probeOn(ctx context.Context, node string, q StoreProbe) (StoreProbed, error) {
+func (m *Stores) probeOn(ctx context.Context, node string, q StoreProbe) (StoreProbed, error) {
 	if node == m.Self().Node {
 		return m.probe(ctx, q)
 	}
@@ -126,14 +137,14 @@ func (m *Admin) probeOn(ctx context.Context, node string, q StoreProbe) (StorePr
 
 var routeStoreProbe = httpapi.NodeRoute[StoreProbe, StoreProbed]("POST", PathStoreProbe, api.ForMembers)
 
-func (m *Admin) storeProbeHandler(ctx context.Context, _ api.Principal, q StoreProbe) (StoreProbed, error) {
+func (m *Stores) storeProbeHandler(ctx context.Context, _ api.Principal, q StoreProbe) (StoreProbed, error) {
 	return m.probe(ctx, q)
 }
 
 // probeStore completes a request for a volume on a backing store. It fills in the canonical URL,
 // the size of the store and, as the default node, the node that received the request. It returns
 // the UUID of the logical volume if the store is a shared one.
-func (m *Admin) probeStore(ctx context.Context, who api.Principal, q *api.VolumeCreate) (lv string, err error) {
+func (m *Stores) probeStore(ctx context.Context, who api.Principal, q *api.VolumeCreate) (lv string, err error) {
 	if q.Store == "" {
 		return lv, nil
 	}
@@ -209,7 +220,7 @@ func (m *Admin) probeStore(ctx context.Context, who api.Principal, q *api.Volume
 
 // storeFailed returns a node that cannot create or serve its backing store for a new volume, and
 // the reason. Both results are empty if no node has reported a failure.
-func (m *Admin) storeFailed(v *storage.Volume) (node, why string) {
+func (m *Catalog) storeFailed(v *storage.Volume) (node, why string) {
 	leases := m.Table.Leases()
 	for _, n := range v.Config.ISR {
 		if r := leases[n].Report(v.Config.UUID); r != nil && (r.State == "error" || r.State == "failed") {
@@ -219,50 +230,9 @@ func (m *Admin) storeFailed(v *storage.Volume) (node, why string) {
 	return "", ""
 }
 
-// undoCreation removes a volume whose creation failed, along with its LUNs. This is safe because no
-// host has written to it. undoCreation reports whether the volume was removed completely.
-func (m *Admin) undoCreation(v *storage.Volume) bool {
-	ctx, cancel := context.WithTimeout(m.Context, m.Config.Times().TTL)
-	defer cancel()
-	var luns []storage.LUN
-	creating := false
-	m.Cluster().Read(func(w machines.View) {
-		now, ok := w.Storage.Volume(v.Config.UUID)
-		creating = ok && now.State == storage.Creating
-		if creating {
-			luns = w.Storage.State().LUNsOf(v.Config.UUID)
-		}
-	})
-	if !creating {
-		return false
-	}
-
-	for _, l := range luns {
-		if _, err := m.Apply(ctx, storage.LunDelete{Target: l.Target, Number: l.Number, Generation: l.Generation}); err != nil {
-			return false
-		}
-	}
-	if _, err := m.Erase(ctx, erasure.Volume(erasure.Temporary, v, nil, "its creation has failed")); err != nil {
-		return false
-	}
-	for {
-		_, _, next := m.Cluster().Changed()
-		there := false
-		m.Cluster().Read(func(w machines.View) { _, there = w.Storage.Volume(v.Config.UUID) })
-		if !there {
-			return true
-		}
-		select {
-		case <-next:
-		case <-ctx.Done():
-			return false
-		}
-	}
-}
-
 // EmitCheckEvents emits events for the checksum errors and the finished scrubs and comparisons that are
 // new in a node's volume reports.
-func (m *Admin) EmitCheckEvents(node string, before, now []ipc.VolumeReport) {
+func (m *Recorder) EmitCheckEvents(node string, before, now []ipc.VolumeReport) {
 	if ipc.Same(before, now) {
 		return
 	}

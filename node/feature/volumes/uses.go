@@ -7,7 +7,7 @@ import (
 )
 
 // SecondWriterWarning returns a warning if a LUN lets other hosts write to a volume that is in use.
-func (m *Admin) SecondWriterWarning(l storage.LUN) string {
+func (m *Catalog) SecondWriterWarning(l storage.LUN) string {
 	if l.ReadOnly || l.Shared {
 		return ""
 	}
