@@ -100,3 +100,16 @@ func (m *Creator) undoCreation(v *storage.Volume) bool {
 		}
 	}
 }
+
+// awaitReady returns when a new volume is served. The argument atLeast is that of waitVolume.
+func (m *Creator) awaitReady(ctx context.Context, v *storage.Volume, atLeast int) error {
+	if v.State == storage.Ready {
+		m.catalog.AwaitServed(ctx, v.Config.UUID)
+		return nil
+	}
+	if err := m.waitVolume(ctx, v.Config.UUID, atLeast); err != nil || !v.IsReserved() {
+		return err
+	}
+	_ = m.catalog.awaitReserve(ctx, v) // only the metadata is left to allocate, and status reports a failure
+	return nil
+}
