@@ -62,7 +62,7 @@ func backupsWith(t *testing.T, records map[string]*storage.Volume, jobs ...*job)
 		v.Settings.Overwrite(stored.Name, string(text))
 	})
 	return New(feature.Deps{Base: localnode.Base{Host: localLeader{cluster: cluster}, Config: config.Default(),
-		Clock: env.Real{}, Log: zap.NewNop()}, Life: func() uint64 { return 0 }}, nil)
+		Clock: env.Real{}, Log: zap.NewNop()}, Life: func() uint64 { return 0 }}, nil, nil)
 }
 
 // When many volumes are restored, most jobs wait for hours. Status must not advise deleting their volumes.
