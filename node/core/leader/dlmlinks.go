@@ -9,6 +9,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/internal/env"
 	"github.com/blockhouse-san/blockhouse/internal/mutation"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
@@ -44,15 +45,13 @@ func (w *linkWatch) settled(victims []status.DLMVictim, quorate bool, now env.Bo
 	return now >= w.until
 }
 
-// linkView returns what decisions about links need, or nil if no node reports a failed link.
-func (ld *Leader) linkView() *status.View {
-	p := &status.View{Leases: ld.Table.Leases()}
-	for _, l := range p.Leases {
+// linkInput returns what decisions about links need, or nil if no node reports a failed link.
+func (ld *Leader) linkInput() (p *status.LinkInput) {
+	leases := ld.Table.Leases()
+	for _, l := range leases {
 		if len(l.FailedLinks) > 0 {
-			p.Raft = status.Raft{Leader: ld.Self().Node, Voters: ld.Raft.Configuration().Voters()}
-			ld.Cluster().Read(func(v machines.View) {
-				p.Members, p.Locks, p.Storage = v.Members.State(), v.Locks.State(), v.Storage.Shared()
-			})
+			self, voters := ld.Self().Node, ld.Raft.Configuration().Voters()
+			ld.Cluster().Read(func(v machines.View) { p = status.NewLinkInput(NodeInputIn(v, leases), v.Locks.State(), self, voters) })
 			return p
 		}
 	}
@@ -61,7 +60,7 @@ func (ld *Leader) linkView() *status.View {
 
 // UnreachableMember returns a member of a kernel lockspace to which the DLM link of node is dead, or "".
 func (ld *Leader) UnreachableMember(node, space string) string {
-	p := ld.linkView()
+	p := ld.linkInput()
 	if p == nil {
 		return ""
 	}
@@ -71,16 +70,17 @@ func (ld *Leader) UnreachableMember(node, space string) string {
 // evictUnlinked evicts the nodes whose dead DLM link blocks other nodes, unless the cluster would lose
 // its quorum (SAFETY §5.24). A new leader first waits for the reports of all nodes.
 func (ld *Leader) evictUnlinked(ctx context.Context, term uint64, watch *linkWatch) {
-	p := ld.linkView()
+	p := ld.linkInput()
 	if p == nil || ld.Table.TimeAsLeader() < ld.Config.Times().TTL || mutation.Off(mutation.DeadDLMLinkFences) {
 		watch.victims = ""
 		return
 	}
-	pair := len(p.Raft.Voters) == 2
+	pair := len(p.Voters) == 2
+	var arbiter *api.Arbiter
 	if pair {
-		p.Arbiter = ld.Votes.Status(true)
+		arbiter = ld.Votes.Status(true)
 	}
-	victims, quorate := status.DLMVictims(p)
+	victims, quorate := status.DLMVictims(p, arbiter)
 	settled := watch.settled(victims, quorate, ld.Clock.Now())
 	includes := func(node string) bool {
 		return slices.ContainsFunc(victims, func(v status.DLMVictim) bool { return v.Node == node })
@@ -90,17 +90,17 @@ func (ld *Leader) evictUnlinked(ctx context.Context, term uint64, watch *linkWat
 	case !quorate && pair && ld.Table.TimeAsLeader() > arbiterTurn:
 		ld.TransferLeadership("", "a DLM link is dead, and the leader cannot reach the arbiter")
 	case !settled:
-	case includes(p.Raft.Leader):
+	case includes(p.Leader):
 		others := slices.DeleteFunc(ld.Successors(), func(n string) bool { return includes(n) || p.Leases[n].Left <= 0 })
 		if len(others) > 0 {
 			ld.TransferLeadership(others[0], "the DLM link of the leader is dead")
 		}
 	default:
-		ld.evictDLMVictims(ctx, term, p, victims)
+		ld.evictDLMVictims(ctx, term, &p.NodeInput, victims)
 	}
 }
 
-func (ld *Leader) evictDLMVictims(ctx context.Context, term uint64, p *status.View, victims []status.DLMVictim) {
+func (ld *Leader) evictDLMVictims(ctx context.Context, term uint64, p *status.NodeInput, victims []status.DLMVictim) {
 	if err := ld.Raft.VerifyTerm(ctx, term); err != nil {
 		ld.Log.Debug("cannot confirm leadership before evicting nodes with a dead DLM link", zap.Error(err))
 		return

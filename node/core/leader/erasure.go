@@ -23,12 +23,12 @@ func ErasurePauseIn(v machines.View) *erasure.Pause {
 
 // ErasureGate returns the gate for the current state. It is much cheaper than a whole view.
 func (ld *Leader) ErasureGate() erasure.Gate {
-	p := status.View{Leases: ld.Table.Leases()}
+	var p *status.ErasureInput
+	leases := ld.Table.Leases()
 	ld.Cluster().Read(func(v machines.View) {
-		p.Members, p.Storage = v.Members.State(), v.Storage.Shared()
-		p.Differences, p.Unverified, p.ErasurePause = policy.DifferencesIn(v), policy.UnverifiedIn(v), ErasurePauseIn(v)
+		p = status.NewErasureInput(NodeInputIn(v, leases), policy.DifferencesIn(v), policy.UnverifiedIn(v), ErasurePauseIn(v))
 	})
-	return status.ErasureGate(&p)
+	return status.ErasureGate(p)
 }
 
 // ApproveMoves exempts the old replicas of moves that a user has just ordered from the pause of

@@ -11,7 +11,7 @@ import (
 // Successors returns the other voters, to which leadership can be transferred. Witnesses come after the other
 // nodes, because a witness passes leadership on. The voters that some members cannot reach come last.
 func (ld *Leader) Successors() []string {
-	p := ld.linkView()
+	p := ld.linkInput()
 	var full, witnesses, cutOff []string
 	for _, v := range ld.Raft.Configuration().Voters() {
 		switch rec, _ := ld.Record(v); {
@@ -30,8 +30,8 @@ func (ld *Leader) Successors() []string {
 // yieldToFirstNetwork transfers leadership if the members with one address cannot reach this node, which leads
 // through its second network. It reports whether there was a successor, or may still be one.
 func (ld *Leader) yieldToFirstNetwork() bool {
-	p := ld.linkView()
-	if p == nil || !status.StrandsMembers(p, p.Raft.Leader) {
+	p := ld.linkInput()
+	if p == nil || !status.StrandsMembers(p, p.Leader) {
 		return false
 	}
 	for _, v := range ld.Successors() {
@@ -56,14 +56,14 @@ func (ld *Leader) unfit(node string, incarnation uint64) bool {
 	if disk := ld.Sight(node, incarnation); disk != nil && disk.Score < disk.MinScore {
 		return true
 	}
-	p := ld.linkView()
+	p := ld.linkInput()
 	if p == nil {
 		return false
 	}
 	if len(leases[node].FailedLinks) > 0 && ld.Table.TimeAsLeader() < ld.Config.Times().TTL {
 		return true // the other end of the link may not have reported yet
 	}
-	victims, _ := status.DLMVictims(p)
+	victims, _ := status.DLMVictims(p, nil) // the arbiter does not change the victims
 	return status.StrandsMembers(p, node) || slices.ContainsFunc(victims, func(v status.DLMVictim) bool { return v.Node == node })
 }
 

@@ -11,6 +11,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/drain"
+	"github.com/blockhouse-san/blockhouse/node/core/lease"
 	"github.com/blockhouse-san/blockhouse/node/core/localnode"
 	"github.com/blockhouse-san/blockhouse/node/core/placement"
 	"github.com/blockhouse-san/blockhouse/node/core/policy"
@@ -28,12 +29,17 @@ func (ld *Leader) StorageNodes() ([]placement.StorageNode, map[string]*storage.V
 }
 
 // Paths returns the leader's view of how the hosts reach the volumes.
-func (ld *Leader) Paths() *placement.Paths { return placement.NewPaths(ld.pathView()) }
+func (ld *Leader) Paths() *placement.Paths { return placement.NewPaths(ld.nodeInput()) }
 
-func (ld *Leader) pathView() *status.View {
-	p := &status.View{Leases: ld.Table.Leases()}
-	ld.Cluster().Read(func(v machines.View) { p.Storage, p.Members = v.Storage.Shared(), v.Members.State() })
+func (ld *Leader) nodeInput() (p *status.NodeInput) {
+	leases := ld.Table.Leases()
+	ld.Cluster().Read(func(v machines.View) { p = NodeInputIn(v, leases) })
 	return p
+}
+
+// NodeInputIn returns the status.NodeInput for a cluster state and the leases of its nodes.
+func NodeInputIn(v machines.View, leases map[string]lease.Seen) *status.NodeInput {
+	return status.NewNodeInput(leases, v.Storage.Shared(), v.Members.State())
 }
 
 // CutOffHosts returns the running hosts that have no path to the primary of a volume that they use, by
@@ -100,7 +106,7 @@ const maintenanceInterval = 5 * time.Second
 // maintainVolumes runs one round of automatic volume maintenance on the leader.
 func (ld *Leader) maintainVolumes(ctx context.Context, t *volumeMaintenance) {
 	now, records, online := ld.Clock.Now(), ld.Records(), map[string]bool{}
-	nodes, view := ld.nodesWithoutLoad(), ld.pathView()
+	nodes, view := ld.nodesWithoutLoad(), ld.nodeInput()
 	for name, s := range nodes {
 		online[name] = s.Online
 	}

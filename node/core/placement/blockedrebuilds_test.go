@@ -24,7 +24,7 @@ func TestMovesNeedOnlyTheAllocatedSpace(t *testing.T) {
 		l := m.Leases["n2"]
 		l.Space = bytes
 		m.Leases["n2"] = l
-		return NewCluster(&m.View)
+		return NewCluster(&m.RelocationInput)
 	}
 	waiting := Healing{Timer: &LossTimer{}, Delay: time.Hour}
 

@@ -20,7 +20,7 @@ import (
 // reserves its space on the new node, so the plans of one Cluster never overfill a node together.
 type Cluster struct {
 	ranking
-	view    *status.View
+	view    *status.RelocationInput
 	gate    erasure.Gate
 	nodes   []StorageNode // all storage nodes, including those that are down
 	byName  map[string]*StorageNode
@@ -42,7 +42,7 @@ type Cluster struct {
 type replicaID struct{ uuid, node string }
 
 // NewCluster returns a planner for a view that the leader has confirmed.
-func NewCluster(p *status.View) *Cluster {
+func NewCluster(p *status.RelocationInput) *Cluster {
 	nodes := map[string]StorageNode{}
 	for _, name := range p.Members.Storage() {
 		l := p.Leases[name]
@@ -51,9 +51,9 @@ func NewCluster(p *status.View) *Cluster {
 		nodes[name] = StorageNode{Node: name, Online: online, Space: l.Space,
 			Size: l.Room.Volumes.Size, Domain: DomainOf(p.NodeLabels[name])}
 	}
-	c := &Cluster{view: p, gate: status.ErasureGate(p), nodes: StorageNodes(nodes, p.Storage.Volumes), byName: map[string]*StorageNode{},
-		reserved: map[string]int64{}, failing: map[string]bool{}, stuck: map[replicaID]bool{}}
-	c.ranking, c.paths = rankingOf(c.nodes), NewPaths(p)
+	c := &Cluster{view: p, gate: status.ErasureGate(&p.ErasureInput), nodes: StorageNodes(nodes, p.Storage.Volumes),
+		byName: map[string]*StorageNode{}, reserved: map[string]int64{}, failing: map[string]bool{}, stuck: map[replicaID]bool{}}
+	c.ranking, c.paths = rankingOf(c.nodes), NewPaths(&p.NodeInput)
 	for i := range c.nodes {
 		c.byName[c.nodes[i].Node] = &c.nodes[i]
 	}

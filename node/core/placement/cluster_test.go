@@ -90,7 +90,7 @@ func (m *model) planner() *Cluster {
 		}
 		m.Leases[name] = l
 	}
-	return NewCluster(&m.View)
+	return NewCluster(&m.RelocationInput)
 }
 
 // sharing returns how many pairs of the nodes share a zone, and how many share a rack.
@@ -448,13 +448,13 @@ func TestFailingResyncIsReplaced(t *testing.T) {
 	m.planner()
 	m.Leases["n1"].Volumes[0].Replica = &replica.State{Role: core.Serving,
 		Peers: []replica.Peer{{Node: "n3", Syncing: true, Failures: core.FailingResync}}}
-	c := NewCluster(&m.View)
+	c := NewCluster(&m.RelocationInput)
 	if copying, _ := c.Copying(); copying != 0 || !c.failing["n3"] {
 		t.Errorf("%d copies count, and the failing nodes are %v", copying, c.failing)
 	}
 	h := Healing{Timer: &LossTimer{}, Delay: time.Minute, Leading: time.Hour}
 	for range 4 {
-		h.Now, c = h.Now.Add(time.Minute), NewCluster(&m.View)
+		h.Now, c = h.Now.Add(time.Minute), NewCluster(&m.RelocationInput)
 		h.Timer.Observe(c, h.Now, time.Time{})
 	}
 	if moves, _ := c.Heal(h); len(moves) != 1 || moves[0].From != "n3" || moves[0].To == "" {

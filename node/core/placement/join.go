@@ -16,7 +16,7 @@ import (
 
 // RefuseLUN returns an error if a LUN for v in a target would leave a group without a node that can
 // serve all of its volumes. v need not be recorded yet. It uses only p.Storage and, unless they are nil, p.Leases.
-func RefuseLUN(p *status.View, iqn string, v *storage.Volume) error {
+func RefuseLUN(p *status.ReplicaInput, iqn string, v *storage.Volume) error {
 	addresses := p.Storage.AddressesOf(iqn)
 	if len(addresses) == 0 {
 		return nil
@@ -25,7 +25,7 @@ func RefuseLUN(p *status.View, iqn string, v *storage.Volume) error {
 }
 
 // RefuseAddresses is like RefuseLUN for a target whose floating addresses are to be replaced.
-func RefuseAddresses(p *status.View, iqn string, addresses []string) error {
+func RefuseAddresses(p *status.ReplicaInput, iqn string, addresses []string) error {
 	st := p.Storage
 	t, bound := st.Targets[iqn], st.AddressesOf(iqn)
 	if t == nil || !slices.ContainsFunc(addresses, func(ip string) bool { return !slices.Contains(bound, ip) }) {
@@ -42,14 +42,14 @@ func RefuseAddresses(p *status.View, iqn string, addresses []string) error {
 	for _, n := range t.Numbers() {
 		joining = append(joining, st.Volumes[t.LUNs[n].Volume])
 	}
-	return refuseJoin(&status.View{Storage: &others, Leases: p.Leases}, addresses, joining,
+	return refuseJoin(status.NewReplicaInput(p.Leases, &others), addresses, joining,
 		"give target "+iqn+" the address "+strings.Join(addresses, ","))
 }
 
 // refuseJoin checks the merger of some volumes with the groups that have one of them or one of the addresses.
-func refuseJoin(p *status.View, addresses []string, joining []*storage.Volume, operation string) error {
+func refuseJoin(p *status.ReplicaInput, addresses []string, joining []*storage.Volume, operation string) error {
 	if p.Leases != nil { // a group that a clone splits for now still needs its common node afterwards
-		if err := refuseJoin(&status.View{Storage: p.Storage}, addresses, joining, operation); err != nil {
+		if err := refuseJoin(status.NewReplicaInput(nil, p.Storage), addresses, joining, operation); err != nil {
 			return err
 		}
 	}
@@ -87,7 +87,7 @@ func refuseJoin(p *status.View, addresses []string, joining []*storage.Volume, o
 }
 
 // possiblePrimaries returns the nodes to which the leader can move a volume.
-func possiblePrimaries(p *status.View, v *storage.Volume) []string {
+func possiblePrimaries(p *status.ReplicaInput, v *storage.Volume) []string {
 	if v.Stay && v.Config.InSync(v.Config.Preferred) {
 		return []string{v.Config.Preferred}
 	}
@@ -126,7 +126,7 @@ func RefuseReplacement(s *storage.State, old string, v *storage.Volume) error {
 		// The original may have lost its nodes, and then only the other volumes of the target matter.
 		others := s.Clone()
 		delete(others.Targets[l.Target].LUNs, l.Number)
-		if err := RefuseLUN(&status.View{Storage: others}, l.Target, v); err != nil {
+		if err := RefuseLUN(status.NewReplicaInput(nil, others), l.Target, v); err != nil {
 			return err
 		}
 	}

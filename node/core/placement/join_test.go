@@ -22,7 +22,7 @@ func TestJoiningNeedsACommonNode(t *testing.T) {
 	unrecorded.Config.ISR = []string{"n1"}
 	clone := w.add("clone", "n1", "n2")
 	clone.Origin, clone.Filling = &storage.Origin{Volume: "lost"}, []string{"n2"}
-	p := w.paths().view
+	p := &w.paths().view.ReplicaInput
 	for name, c := range map[string]struct {
 		err  error
 		next string // empty if the change is allowed
@@ -49,7 +49,7 @@ func TestSplitByACloneKeepsTheCommonNode(t *testing.T) {
 	clone := w.add("clone", "n1", "n2")
 	clone.Origin, clone.Filling = &storage.Origin{Volume: "lost"}, []string{"n2"}
 	bind(w.state, w.add("a", "n2", "n3"), clone)
-	if far := w.add("far", "n1"); RefuseLUN(w.paths().view, "iqn.t", far) == nil {
+	if far := w.add("far", "n1"); RefuseLUN(&w.paths().view.ReplicaInput, "iqn.t", far) == nil {
 		t.Error("the LUN was accepted, although the group would stay split after the source returns")
 	}
 }

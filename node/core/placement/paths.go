@@ -14,7 +14,7 @@ import (
 // Paths indexes how the hosts reach the volumes, according to one view of the leader. Every move of a
 // primary or a replica consults it. It is not safe for concurrent use.
 type Paths struct {
-	view   *status.View
+	view   *status.NodeInput
 	logins map[string]map[string][]login // by target and lowercase initiator name
 	luns   map[string][]*storage.LUN     // of the targets with a session or a record, by volume UUID
 	// floating is the set of floating addresses, including those of the takeover mode serve.
@@ -91,7 +91,7 @@ func (h *host) misses(primary string) bool {
 }
 
 // NewPaths returns the paths in a view. It uses only the view's Storage, Members and Leases.
-func NewPaths(view *status.View) *Paths {
+func NewPaths(view *status.NodeInput) *Paths {
 	p := &Paths{view: view, logins: map[string]map[string][]login{}, luns: map[string][]*storage.LUN{},
 		floating: map[string]bool{}, hosts: map[string][]host{}, assigned: map[string]int{}}
 	for ip := range view.Storage.Addresses {

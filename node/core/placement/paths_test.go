@@ -260,7 +260,7 @@ func TestHostAddressIsRecordedOnce(t *testing.T) {
 	logins := []login{{floating: true, from: "192.0.2.7"}, {floating: true, from: "192.0.2.8"}}
 	for recorded, want := range map[string]string{"": "192.0.2.8", "192.0.2.7": "", "192.0.2.9": "192.0.2.8"} {
 		st := &storage.State{Paths: map[string]map[string]*storage.HostPaths{"t": {"qemu": {From: recorded}}}}
-		p := Paths{view: &status.View{Storage: st}, logins: map[string]map[string][]login{"t": {"qemu": logins}}}
+		p := Paths{view: &status.NodeInput{Storage: st}, logins: map[string]map[string][]login{"t": {"qemu": logins}}}
 		if got := p.unrecorded(&storage.Target{IQN: "t"}, "qemu").From; got != want {
 			t.Errorf("with %q recorded, got %q, want %q", recorded, got, want)
 		}

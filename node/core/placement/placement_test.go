@@ -90,7 +90,7 @@ func (w *plannerWorld) paths() *Paths {
 	if w.fault != nil {
 		w.fault(leases)
 	}
-	return NewPaths(&status.View{Storage: w.state, Members: w.members, Leases: leases})
+	return NewPaths(&status.NodeInput{Storage: w.state, Members: w.members, Leases: leases})
 }
 
 func (w *plannerWorld) spots() []StorageNode { return StorageNodes(w.online, w.vols) }

@@ -103,7 +103,7 @@ func (p *Paths) canServe(v *storage.Volume, node string) bool {
 
 // isUnreadableOn reports whether v is a clone whose replica on node needs a source that is unavailable, while
 // its primary does not. Without leases it reports false.
-func isUnreadableOn(p *status.View, v *storage.Volume, node string) bool {
+func isUnreadableOn(p *status.ReplicaInput, v *storage.Volume, node string) bool {
 	return v.IsFilling(node) && !v.IsFilling(v.Config.Primary) && p.Leases != nil && status.IsSourceOffline(p, v)
 }
 
@@ -128,10 +128,10 @@ func (p *Paths) Consider(v *storage.Volume, node string) Candidate {
 				c.present++
 			}
 		}
-		if x.IsFilling(node) && status.IsSourceOffline(p.view, x) {
+		if x.IsFilling(node) && status.IsSourceOffline(&p.view.ReplicaInput, x) {
 			c.unfilled++
 		}
-		if isUnreadableOn(p.view, x, node) {
+		if isUnreadableOn(&p.view.ReplicaInput, x, node) {
 			c.Unreadable = append(c.Unreadable, x)
 		}
 		c.slow = c.slow || p.isSlow(x, node) || p.hasBadPortals(node)
@@ -270,7 +270,7 @@ func (p *Paths) RefuseWinner(v *storage.Volume, node string, force bool) error {
 	next, why := "clusteradm status", ""
 	linked := func(n string) bool { return !p.Consider(v, n).unlinked }
 	switch c := p.Consider(v, node); {
-	case v.IsFilling(node) && v.HasFilledReplica() && status.IsSourceOffline(p.view, v):
+	case v.IsFilling(node) && v.HasFilledReplica() && status.IsSourceOffline(&p.view.ReplicaInput, v):
 		why = "it has not finished copying its source, which is not available; bring the source back, or choose a filled replica"
 	case len(c.Unreadable) > 0:
 		why = c.WhyUnreadable() + "; bring the source back, or remove that replica and add it again"

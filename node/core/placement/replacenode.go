@@ -18,8 +18,8 @@ import (
 
 // NodeReplacement decides how the volumes become independent of a node that is permanently lost.
 type NodeReplacement struct {
-	View *status.View
-	Node string
+	Input *status.RelocationInput
+	Node  string
 	// GiveUp lists the losses that the operator has confirmed (see api.NodeReplace).
 	GiveUp []string
 	// Uses returns the users of the volume with the given UUID.
@@ -47,13 +47,13 @@ type dataLoss struct{ name, what string }
 // mayChange reports whether the error may end within seconds without an operator.
 func (r NodeReplacement) Plan() (steps []Detachment, mayChange bool, err error) {
 	if err := r.requireFence(); err != nil {
-		return nil, r.View.Leases[r.Node].Left <= 0, err
+		return nil, r.Input.Leases[r.Node].Left <= 0, err
 	}
-	volumes := slices.SortedFunc(maps.Values(r.View.Storage.Volumes), func(a, b *storage.Volume) int {
+	volumes := slices.SortedFunc(maps.Values(r.Input.Storage.Volumes), func(a, b *storage.Volume) int {
 		return cmp.Or(cmp.Compare(b.Created, a.Created), strings.Compare(a.Name, b.Name))
 	})
 	var losses []dataLoss
-	pins := r.View.Storage.Pins()
+	pins := r.Input.Storage.Pins()
 	for _, v := range volumes {
 		if slices.Contains(v.Config.Members(), r.Node) {
 			d := r.detachment(v, pins)
@@ -61,7 +61,7 @@ func (r NodeReplacement) Plan() (steps []Detachment, mayChange bool, err error) 
 			mayChange, err = mayChange || d.unsettled, cmp.Or(err, d.obstacle)
 		}
 	}
-	for _, v := range LastDeletedReplicas(r.View.Storage, r.Node) {
+	for _, v := range LastDeletedReplicas(r.Input.Storage, r.Node) {
 		losses = append(losses, dataLoss{v.Config.UUID, "the deleted volume " + v.Name + ", which could no longer be undeleted"})
 	}
 	if err = cmp.Or(err, r.requireConfirmation(losses)); err != nil {
@@ -73,17 +73,17 @@ func (r NodeReplacement) Plan() (steps []Detachment, mayChange bool, err error) 
 // Recheck returns the step for one volume of an earlier plan, according to the present view. The caller
 // commits it only if the volume is still as in that view. Volume is nil if nothing is left to do.
 func (r NodeReplacement) Recheck(uuid string) (Detachment, error) {
-	v := r.View.Storage.Volumes[uuid]
+	v := r.Input.Storage.Volumes[uuid]
 	if v == nil || !slices.Contains(v.Config.Members(), r.Node) {
 		return Detachment{}, nil
 	}
-	d := r.detachment(v, r.View.Storage.Pins())
+	d := r.detachment(v, r.Input.Storage.Pins())
 	return d, cmp.Or(r.requireFence(), d.obstacle, r.requireConfirmation(d.losses))
 }
 
 // requireFence returns an error unless the node can no longer write (SAFETY §11.7).
 func (r NodeReplacement) requireFence() error {
-	switch rec := r.View.Members.Members[r.Node]; {
+	switch rec := r.Input.Members.Members[r.Node]; {
 	case rec == nil || mutation.Off(mutation.ReplaceNeedsFence):
 	case rec.Active():
 		return api.Errorf(api.CodeRefused, advice.Run("node evacuate %s --dry-run", r.Node),
@@ -119,12 +119,12 @@ func (r NodeReplacement) requireConfirmation(losses []dataLoss) error {
 
 func (r NodeReplacement) detachment(v *storage.Volume, pins storage.Pins) Detachment {
 	c, d := &v.Config, Detachment{Volume: v}
-	_, undecided := r.View.Restored[c.UUID]
-	served := provenInSync(v, c.Primary, r.View.Leases)
-	mayFailOver := v.State != storage.Ready || v.Reaches() || !status.AllFenced(r.View, c)
+	_, undecided := r.Input.Restored[c.UUID]
+	served := provenInSync(v, c.Primary, r.Input.Leases)
+	mayFailOver := v.State != storage.Ready || v.Reaches() || !status.AllFenced(&r.Input.NodeInput, c)
 	if r.shouldKeep(v) {
 		d.Keep = true
-		if w := r.View.Storage.Workers[r.Node]; w == nil || w.Incarnation != "" { // no other source could be chosen later
+		if w := r.Input.Storage.Workers[r.Node]; w == nil || w.Incarnation != "" { // no other source could be chosen later
 			d.obstacle = api.Errorf(api.CodeRefused, storage.NextReset(r.Node),
 				"replace node %s: volume %s depends on the node, which is not confirmed to be off", r.Node, v.Name)
 		}
@@ -134,20 +134,20 @@ func (r NodeReplacement) detachment(v *storage.Volume, pins storage.Pins) Detach
 		d.losses, d.unsettled = r.lossesWithReplica(v, pins, served), !served && mayFailOver
 		return d
 	}
-	if action, command := status.LostNodeAdvice(r.View, v, r.Node); action != "" {
+	if action, command := status.LostNodeAdvice(r.Input, v, r.Node); action != "" {
 		d.unsettled, d.obstacle = mayFailOver, api.Errorf(api.CodeRefused, command,
 			"replace node %s: volume %s still depends on the node; %s, and then repeat this command", r.Node, v.Name, action)
 		return d
 	}
 	what := "volume " + v.Name + ", which would be deleted"
-	if len(r.View.Storage.LUNsOf(c.UUID)) > 0 {
+	if len(r.Input.Storage.LUNsOf(c.UUID)) > 0 {
 		what += " with its LUNs"
 	}
 	if v.Store != "" {
 		what += ", but its backing store " + v.Store + " stays untouched"
 	}
 	d.Delete, d.losses, d.obstacle = true, []dataLoss{{v.Name, what}}, r.refuseDeletion(v)
-	for _, n := range status.OthersThatMayHaveData(r.View, v, r.Node) {
+	for _, n := range status.OthersThatMayHaveData(&r.Input.ReplicaInput, v, r.Node) {
 		d.losses = append(d.losses, dataLoss{v.Name + "/" + n,
 			"the replica of volume " + v.Name + " on " + n + ", which cannot be promoted but may have older data"})
 	}
@@ -156,9 +156,9 @@ func (r NodeReplacement) detachment(v *storage.Volume, pins storage.Pins) Detach
 
 // shouldKeep reports whether no other replica can serve v, and the operator has given up none of its data (SAFETY §11.8).
 func (r NodeReplacement) shouldKeep(v *storage.Volume) bool {
-	a := r.View.Assess(v)
+	a := r.Input.Assess(v)
 	_, continues := a.AfterPowerCut()
-	return r.View.Format >= clusterformat.Recovery && v.State == storage.Ready && !v.Reaches() && !v.OnSharedStore() && !continues &&
+	return r.Input.Format >= clusterformat.Recovery && v.State == storage.Ready && !v.Reaches() && !v.OnSharedStore() && !continues &&
 		a.MayHaveData(r.Node) && (v.Unproven() || !slices.ContainsFunc(a.States().Able, func(n string) bool { return n != r.Node })) &&
 		!slices.Contains(r.GiveUp, v.Name) && !slices.Contains(r.GiveUp, v.Name+"/"+r.Node)
 }
@@ -167,11 +167,11 @@ func (r NodeReplacement) shouldKeep(v *storage.Volume) bool {
 func (r NodeReplacement) lossesWithReplica(v *storage.Volume, pins storage.Pins, served bool) (out []dataLoss) {
 	// A user has ordered the removal, so only the gate's doubts about the volume's data apply.
 	doubt := ""
-	if w := status.ErasureGate(r.View).Doubt(erasure.Replica(erasure.Requested, v, r.Node, "", "")); w != nil {
+	if w := status.ErasureGate(&r.Input.ErasureInput).Doubt(erasure.Replica(erasure.Requested, v, r.Node, "", "")); w != nil {
 		doubt, _, _ = strings.Cut(w.Cause, ";")
 	} else if !served {
 		doubt = "no other replica serves the volume"
-	} else if status.HasLastSourceData(r.View, v, r.Node) {
+	} else if status.HasLastSourceData(&r.Input.ReplicaInput, v, r.Node) {
 		doubt = "no other replica has finished copying the source of the clone, which is not available"
 	}
 	if doubt != "" && v.Made(r.Node) {
@@ -193,7 +193,7 @@ func (r NodeReplacement) refuseDeletion(v *storage.Volume) error {
 	}
 	obstacles := r.Uses(v.Config.UUID).Without(func(u storage.Use) bool {
 		if u.Kind == storage.UsedByClone {
-			clone := r.View.Storage.VolumeByName(u.Name)
+			clone := r.Input.Storage.VolumeByName(u.Name)
 			return clone == nil || slices.Equal(clone.Config.Members(), []string{r.Node}) && !r.shouldKeep(clone)
 		}
 		return u.Kind == storage.UsedByLUN

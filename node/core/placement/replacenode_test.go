@@ -28,7 +28,7 @@ func modelWithLostNode() (*model, *storage.Volume) {
 }
 
 func (m *model) replacementOfN3(giveUp ...string) NodeReplacement {
-	return NodeReplacement{View: &m.View, Node: "n3", GiveUp: giveUp, Uses: func(string) storage.Uses { return nil }}
+	return NodeReplacement{Input: &m.RelocationInput, Node: "n3", GiveUp: giveUp, Uses: func(string) storage.Uses { return nil }}
 }
 
 func TestReplacementNeedsAFence(t *testing.T) {
@@ -180,7 +180,7 @@ func TestRebuildWaitsForTheZoneOfAReplacedNode(t *testing.T) {
 		}
 		m.planner()
 		delete(m.Leases, "n4")
-		moves, _ := NewCluster(&m.View).Heal(Healing{Timer: &LossTimer{}, Delay: c.delay})
+		moves, _ := NewCluster(&m.RelocationInput).Heal(Healing{Timer: &LossTimer{}, Delay: c.delay})
 		if len(moves) != 1 || (moves[0].To == "") != c.waits || strings.Contains(moves[0].Reason, "waits for n4") != c.waits {
 			t.Errorf("%s: %+v", name, moves)
 		}

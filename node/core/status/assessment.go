@@ -11,8 +11,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/recovery"
 )
 
-// Assess returns the assessment of the replicas of v. It uses only p.Storage and p.Leases.
-func (p *View) Assess(v *storage.Volume) recovery.Assessment {
+// Assess returns the assessment of the replicas of v.
+func (p *ReplicaInput) Assess(v *storage.Volume) recovery.Assessment {
 	return recovery.Assess(v, func(node string) recovery.Node {
 		w, online := p.Storage.Workers[node], p.Leases[node].Left > 0
 		dead := w != nil && w.Incarnation == ""

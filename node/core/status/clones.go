@@ -79,7 +79,7 @@ func fillOf(p *View, v *storage.Volume, node string) (fill ipc.CloneReport) {
 }
 
 // OnlineHolders returns the online nodes that have a snapshot of the volume with the given UUID.
-func OnlineHolders(p *View, volume string, s *storage.Snapshot) []string {
+func OnlineHolders(p *LeaseInput, volume string, s *storage.Snapshot) []string {
 	return slices.DeleteFunc(slices.Clone(s.Nodes), func(node string) bool {
 		r := p.Leases[node].Report(volume)
 		return p.Leases[node].Left <= 0 || r != nil && r.State == "error"
@@ -89,18 +89,18 @@ func OnlineHolders(p *View, volume string, s *storage.Snapshot) []string {
 // HasLastSourceData reports whether the replica on node has the only available copy of the data that a clone
 // got from its source. The other in-sync replicas are then still copying a snapshot that no online node has.
 // It uses only p.Storage and p.Leases.
-func HasLastSourceData(p *View, v *storage.Volume, node string) bool {
+func HasLastSourceData(p *ReplicaInput, v *storage.Volume, node string) bool {
 	return IsSourceOffline(p, v) && p.Assess(v).HasLastCloneData(node)
 }
 
 // IsSourceOffline reports whether v is a clone that is still copying a snapshot that no online node has. It
 // uses only p.Storage and p.Leases.
-func IsSourceOffline(p *View, v *storage.Volume) bool {
+func IsSourceOffline(p *ReplicaInput, v *storage.Volume) bool {
 	if v.Origin == nil || v.IsView() {
 		return false
 	}
 	s := p.Storage.SnapshotOf(v.Origin)
-	return s == nil || len(OnlineHolders(p, v.Origin.Volume, s)) == 0
+	return s == nil || len(OnlineHolders(&p.LeaseInput, v.Origin.Volume, s)) == 0
 }
 
 // CloneTasks returns a task for each replica that is copying a snapshot.
@@ -158,7 +158,7 @@ func unavailableSource(p *View, v *storage.Volume) *api.Problem {
 	case s == nil:
 		problem.Cause, problem.Command = "no replica has the snapshot any longer", advice.Run("volume show %s", v.Name)
 		problem.Action = "save the data that is still readable, and then delete the volume"
-	case len(OnlineHolders(p, v.Origin.Volume, s)) == 0:
+	case len(OnlineHolders(&p.LeaseInput, v.Origin.Volume, s)) == 0:
 		problem.Cause = "the snapshot is only on " + strings.Join(s.Nodes, " and ")
 		problem.Action, problem.Command = "bring one of these replicas back online", "clusteradm node list"
 	default:

@@ -19,7 +19,7 @@ type Difference struct {
 
 // DifferenceOf returns the recorded difference of a volume, updated with the report of its primary.
 // Only a complete comparison or the removal of all other replicas ends a difference.
-func DifferenceOf(p *View, v *storage.Volume) Difference {
+func DifferenceOf(p *VerificationInput, v *storage.Volume) Difference {
 	d := p.Differences[v.Config.UUID]
 	if r := p.reportOf(v.Config.Primary, v.Config.UUID); r != nil && r.Replica != nil {
 		found := r.Replica.Verify

@@ -47,6 +47,6 @@ func TestDifferenceLastsUntilAComparisonFindsNone(t *testing.T) {
 		if got != c.differ {
 			t.Errorf("%s: status reports a difference: %v, want %v", c.name, got, c.differ)
 		}
-		recorded["u"] = DifferenceOf(&p, v)
+		recorded["u"] = DifferenceOf(p.VerificationInput(), v)
 	}
 }

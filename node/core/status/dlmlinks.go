@@ -45,18 +45,18 @@ type DLMVictim struct {
 // whether the cluster has a quorum without them. A link counts only if both ends report it as dead. It
 // counts from half the timeout, so that links which failed together are judged together.
 //
-// DLMVictims reads the members, volumes, lockspaces, leases, voters and arbiter of p.
-func DLMVictims(p *View) (victims []DLMVictim, quorate bool) {
-	dead := brokenPairsOf(p, false, func(a, b lease.FailedLink) bool { return min(a.Dead, b.Dead) >= DLMLinkTimeout/2 })
+// The arbiter matters only with two voters, and is nil if the cluster has none.
+func DLMVictims(p *LinkInput, arbiter *api.Arbiter) (victims []DLMVictim, quorate bool) {
+	dead := brokenPairsOf(&p.NodeInput, false, func(a, b lease.FailedLink) bool { return min(a.Dead, b.Dead) >= DLMLinkTimeout/2 })
 	blocked := func(node string) []string {
 		return slices.DeleteFunc(slices.Clone(dead[node]), func(n string) bool { return !ShareKernelLocks(p.Locks, node, n) })
 	}
 	for {
 		candidates := slices.DeleteFunc(slices.Sorted(maps.Keys(dead)), func(n string) bool { return len(blocked(n)) == 0 })
 		if len(candidates) == 0 {
-			return victims, p.quorateWithout(victims)
+			return victims, p.quorateWithout(victims, arbiter)
 		}
-		v := DLMVictim{Node: slices.MinFunc(dead.suspects(p, false, candidates), p.compareLosses)}
+		v := DLMVictim{Node: slices.MinFunc(dead.suspects(&p.LeaseInput, false, candidates), p.compareLosses)}
 		v.Peers = blocked(v.Node)
 		v.Overdue = slices.ContainsFunc(v.Peers, func(n string) bool {
 			return min(p.failedLink(v.Node, n, false).Dead, p.failedLink(n, v.Node, false).Dead) >= DLMLinkTimeout
@@ -69,12 +69,12 @@ func DLMVictims(p *View) (victims []DLMVictim, quorate bool) {
 // compareLosses orders nodes by the cost of their loss: first by the number of volumes whose only in-sync
 // replica they have, and then a node without a vote comes first, and the leader last. Among equals, the node
 // that joined last comes first.
-func (p *View) compareLosses(a, b string) int {
+func (p *LinkInput) compareLosses(a, b string) int {
 	cost := func(n string) int {
 		switch {
-		case n == p.Raft.Leader:
+		case n == p.Leader:
 			return 2
-		case slices.Contains(p.Raft.Voters, n):
+		case slices.Contains(p.Voters, n):
 			return 1
 		}
 		return 0
@@ -83,7 +83,7 @@ func (p *View) compareLosses(a, b string) int {
 }
 
 // soleReplicas returns the number of volumes whose only in-sync replica is on node.
-func (p *View) soleReplicas(node string) (n int) {
+func (p *ReplicaInput) soleReplicas(node string) (n int) {
 	if p.Storage == nil {
 		return 0
 	}
@@ -96,20 +96,20 @@ func (p *View) soleReplicas(node string) (n int) {
 }
 
 // quorateWithout reports whether the other running voters are a majority, or can win a tiebreak.
-func (p *View) quorateWithout(victims []DLMVictim) bool {
+func (p *LinkInput) quorateWithout(victims []DLMVictim, arbiter *api.Arbiter) bool {
 	votes := 0
-	for _, n := range p.Raft.Voters {
+	for _, n := range p.Voters {
 		if p.hasLease(n) && !slices.ContainsFunc(victims, func(v DLMVictim) bool { return v.Node == n }) {
 			votes++
 		}
 	}
-	arbiter := p.Arbiter != nil && p.Arbiter.State == api.ArbiterReady
-	return 2*votes > len(p.Raft.Voters) || arbiter && len(p.Raft.Voters) == 2 && votes == 1
+	tiebreak := arbiter != nil && arbiter.State == api.ArbiterReady
+	return 2*votes > len(p.Voters) || tiebreak && len(p.Voters) == 2 && votes == 1
 }
 
 // UnreachableMember returns a member of the kernel lockspace space to which the DLM link of node is dead,
 // or "". If node joined the lockspace, the lockspace would hang.
-func UnreachableMember(p *View, node, space string) string {
+func UnreachableMember(p *LinkInput, node, space string) string {
 	_, own := lockspace.OwnName(space)
 	sp := p.Locks.Spaces[space]
 	if own || sp == nil {
@@ -124,7 +124,7 @@ func UnreachableMember(p *View, node, space string) string {
 }
 
 func dlmLinkProblems(p *View) (out problems) {
-	victims, quorate := DLMVictims(p)
+	victims, quorate := DLMVictims(p.LinkInput(), p.Arbiter)
 	for _, v := range victims {
 		x := api.Problem{Severity: api.HealthFaulted,
 			What: fmt.Sprintf("shared filesystems hang, because the kernel lock manager (DLM) of %s cannot reach %s",

@@ -10,9 +10,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/erasure"
 )
 
-// ErasureGate returns the gate for a view. It reads the fields Stale, Members, Storage, Leases,
-// Differences, Unverified and ErasurePause.
-func ErasureGate(p *View) erasure.Gate {
+// ErasureGate returns the gate that decides whether data may be erased.
+func ErasureGate(p *ErasureInput) erasure.Gate {
 	active, reporting := 0, 0
 	for name, r := range p.Members.Members {
 		if !r.Active() {
@@ -26,7 +25,7 @@ func ErasureGate(p *View) erasure.Gate {
 	return erasure.Gate{Pause: p.ErasurePause, Incomplete: p.Stale || reporting <= active/2,
 		ClocksDisagree: clocksDisagree(lease.Clocks(p.Leases)),
 		Differ: func(v *storage.Volume) bool {
-			return DifferenceOf(p, v).Bytes > 0 || len(p.DisputedSnapshots(v)) > 0
+			return DifferenceOf(p.VerificationInput(), v).Bytes > 0 || len(p.DisputedSnapshots(v)) > 0
 		},
 		KeepsBlocks: func(v *storage.Volume) bool { return p.unverifiedBlocks(v).Kept > 0 },
 		Unverified: func(v *storage.Volume) bool {
@@ -36,7 +35,7 @@ func ErasureGate(p *View) erasure.Gate {
 }
 
 // unverifiedBlocks adds up the counts of unverified blocks that the replicas of v report.
-func (p *View) unverifiedBlocks(v *storage.Volume) (sum integrity.Unverified) {
+func (p *LeaseInput) unverifiedBlocks(v *storage.Volume) (sum integrity.Unverified) {
 	if !v.Integrity {
 		return sum
 	}

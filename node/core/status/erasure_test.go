@@ -21,7 +21,7 @@ func TestADifferingSnapshotIsADispute(t *testing.T) {
 		l.Left = time.Second
 		l.Volumes = []ipc.VolumeReport{{UUID: "u", Snapshots: &ipc.SnapshotReport{List: []ipc.SnapshotCopy{{ID: 1, Differs: differs}}}}}
 		p := View{Members: &members.State{}, Storage: &storage.State{}, Leases: map[string]lease.Seen{"n1": l}}
-		if w := ErasureGate(&p).Dispute(v); (w != nil) != differs {
+		if w := ErasureGate(&p.ErasureInput).Dispute(v); (w != nil) != differs {
 			t.Errorf("differs=%v: got %v", differs, w)
 		}
 	}
@@ -61,7 +61,7 @@ func TestRecordedUnverifiedBlocksOutlastTheirReplica(t *testing.T) {
 	t.Parallel()
 	p := View{Members: &members.State{}, Storage: &storage.State{}, Unverified: map[string]struct{}{"u": {}}}
 	for id, want := range map[string]bool{"u": true, "other": false} {
-		if got := ErasureGate(&p).Unverified(&storage.Volume{Config: replica.Config{UUID: id}}); got != want {
+		if got := ErasureGate(&p.ErasureInput).Unverified(&storage.Volume{Config: replica.Config{UUID: id}}); got != want {
 			t.Errorf("volume %s: got %v", id, got)
 		}
 	}

@@ -209,8 +209,8 @@ func TestUnfilledReplicaIsNotAdvised(t *testing.T) {
 			p := viewWithReplicas(c, map[string]replica.State{"a": {Blank: true}})
 			p.Leases["a"].Volumes[0].Unfilled = unfilled
 			v := p.Storage.Volumes["u"]
-			text := fmt.Sprint(SuspendedAdvice(&p, v)) + fmt.Sprint(LostNodeAdvice(&p, v, "b")) +
-				lastResortAdvice(&p, v)
+			text := fmt.Sprint(SuspendedAdvice(&p.ReplicaInput, v)) + fmt.Sprint(LostNodeAdvice(&p.RelocationInput, v, "b")) +
+				lastResortAdvice(&p.RelocationInput, v)
 			err := p.Assess(v).MayContinue("a", nil)
 			if strings.Contains(text, "force-promote") == unfilled || (err != nil) != unfilled {
 				t.Errorf("in sync: %v, unfilled: %v: advice %q, refusal %v", c.ISR, unfilled, text, err)

@@ -16,14 +16,14 @@ const noSpaceMemory = 10
 
 // refusesWrites reports whether the primary of a volume has refused a host's write for lack of space, and
 // would probably refuse the next one too.
-func refusesWrites(p *View, v *storage.Volume) bool {
+func refusesWrites(p *ReplicaInput, v *storage.Volume) bool {
 	r, l := p.reportOf(v.Config.Primary, v.Config.UUID), p.Leases[v.Config.Primary]
 	return r != nil && r.NoSpace != 0 && (l.Clock-r.NoSpace <= noSpaceMemory || v.Store == "" && FullDisk(l.Room) != "")
 }
 
 // DiskFaults reports whether the disk of a volume's primary hangs, and whether it is too full for the
 // writes of hosts. It reads only Storage and Leases of p.
-func DiskFaults(p *View, v *storage.Volume) (hung, full bool) {
+func DiskFaults(p *ReplicaInput, v *storage.Volume) (hung, full bool) {
 	return p.hangError(v.Config.Primary, v.Config.UUID) != "", refusesWrites(p, v)
 }
 
@@ -33,9 +33,9 @@ func hostFaultCause(p *View, v *storage.Volume) string {
 	switch {
 	case len(p.CutOff[v.Config.UUID]) > 0:
 		return "a host has no path to its primary " + v.Config.Primary + "; for details, run clusteradm status"
-	case writesWait(p, v):
+	case writesWait(&p.NodeInput, v):
 		return WritesWaitCause(v)
-	case refusesWrites(p, v):
+	case refusesWrites(&p.ReplicaInput, v):
 		return "writes fail, because its disk on " + v.Config.Primary + " is full"
 	}
 	return ""
@@ -55,7 +55,7 @@ func (out *problems) addHostFaults(p *View, v *storage.Volume, is string) {
 			Action: action, Command: "clusteradm session list"})
 	}
 	out.addWritesWait(p, v, is)
-	if refusesWrites(p, v) {
+	if refusesWrites(&p.ReplicaInput, v) {
 		out.add(api.ProblemVolumeFull, v.Name, api.Problem{Severity: api.HealthFaulted, What: is + "out of space",
 			Cause:   "writes that need more space fail, because the disk on " + primary + " is full",
 			Action:  "free up space on " + strings.Join(v.Config.ISR, " and ") + ", or grow the disk",

@@ -140,7 +140,7 @@ func badLinkProblem(end linkEnd, links []probedLink) (api.ProblemCode, api.Probl
 // NodesWithBadPortals returns the set of nodes whose configured portals all lose packets. The probes of one node count
 // only if there is no third node, because the prober's own link may be the faulty one. A long round trip does not
 // count, because the hosts may be closer to the portal than the other nodes are.
-func (p *View) NodesWithBadPortals() map[string]bool {
+func (p *LeaseInput) NodesWithBadPortals() map[string]bool {
 	probers, online := map[lease.Port]int{}, 0
 	for _, l := range p.Leases {
 		if l.Left <= 0 {

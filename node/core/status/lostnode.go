@@ -15,7 +15,7 @@ import (
 // LostNodeAdvice returns the next step, as a description and a command, for a volume that is not served
 // without a permanently lost node. Every step that loses data asks for confirmation. It returns empty
 // strings if no other node has data of the volume, so that the volume can only be deleted.
-func LostNodeAdvice(p *View, v *storage.Volume, node string) (action, command string) {
+func LostNodeAdvice(p *RelocationInput, v *storage.Volume, node string) (action, command string) {
 	c, a := &v.Config, p.Assess(v)
 	show := advice.Run("volume status %s", v.Name)
 	if waits, restored := p.Restored[c.UUID]; restored && waits.Best != "" && waits.Best != node {
@@ -40,7 +40,7 @@ func LostNodeAdvice(p *View, v *storage.Volume, node string) (action, command st
 			cmp.Or(lastResortAdvice(p, v), ", or delete the volume, starting with "+deleteVolumeCommand(p, v)), show
 	case other == "":
 		outdated := anotherWithData(a, c, node)
-		if outdated != "" && AllFenced(p, c) {
+		if outdated != "" && AllFenced(&p.NodeInput, c) {
 			return "bring " + outdated + " back online for its outdated replica of " + v.Name + ", or replace that node first " +
 				"if it is permanently lost too", advice.Run("node replace %s", outdated)
 		}
@@ -56,14 +56,14 @@ func LostNodeAdvice(p *View, v *storage.Volume, node string) (action, command st
 		return "force-promote the replica of " + v.Name + " on " + other + ", which is missing writes",
 			recovery.Command(v.Name, other)
 	}
-	if action, command = SuspendedAdvice(p, v); action == "" {
+	if action, command = SuspendedAdvice(&p.ReplicaInput, v); action == "" {
 		return "wait until another replica has taken over", show
 	}
 	return action, command
 }
 
 // AllFenced reports whether all nodes with a replica are fenced, so that no failover can follow.
-func AllFenced(p *View, c *replica.Config) bool {
+func AllFenced(p *NodeInput, c *replica.Config) bool {
 	return !slices.ContainsFunc(c.Members(), func(n string) bool {
 		r := p.Members.Members[n]
 		return r != nil && r.Status != members.Fenced
@@ -82,7 +82,7 @@ func anotherWithData(a recovery.Assessment, c *replica.Config, node string) stri
 
 // unrecordedDataAdvice returns the advice for a replica that may have the data of v, although the record does
 // not list it or lists it as new. It returns empty strings if there is no such replica.
-func unrecordedDataAdvice(p *View, v *storage.Volume) (action, command string) {
+func unrecordedDataAdvice(p *RelocationInput, v *storage.Volume) (action, command string) {
 	c, found, away := &v.Config, p.NodeWithUnlisted(v.Config.UUID), ""
 	a := p.Assess(v)
 	for _, o := range c.Others {
@@ -107,11 +107,11 @@ func unrecordedDataAdvice(p *View, v *storage.Volume) (action, command string) {
 }
 
 // OthersThatMayHaveData returns the nodes other than the given one whose replicas may have data of v.
-func OthersThatMayHaveData(p *View, v *storage.Volume, node string) []string {
+func OthersThatMayHaveData(p *ReplicaInput, v *storage.Volume, node string) []string {
 	return slices.DeleteFunc(v.Config.Members(), func(n string) bool { return n == node || !p.Assess(v).MayHaveData(n) })
 }
 
-func deleteVolumeCommand(p *View, v *storage.Volume) string {
+func deleteVolumeCommand(p *RelocationInput, v *storage.Volume) string {
 	if luns := p.Storage.LUNsOf(v.Config.UUID); len(luns) > 0 {
 		return advice.Run("lun delete %s/%d", luns[0].Target, luns[0].Number)
 	}

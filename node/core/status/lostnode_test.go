@@ -50,7 +50,7 @@ func TestLostNodeAdvice(t *testing.T) {
 		if c.restored != "" {
 			p.Restored = map[string]recovery.Verdict{"u": {Best: c.restored}}
 		}
-		action, command := LostNodeAdvice(&p, v, "x")
+		action, command := LostNodeAdvice(&p.RelocationInput, v, "x")
 		if strings.TrimPrefix(command, "clusteradm volume ") != c.want {
 			t.Errorf("%s: %s: %s; want %s", name, action, command, c.want)
 		}
@@ -94,7 +94,7 @@ func TestUnrecordedDataIsNotGivenUp(t *testing.T) {
 		p.Members.Members["x"].Status = members.Fenced
 		v := p.Storage.Volumes["u"]
 		c.change(&p, v)
-		if action, command := LostNodeAdvice(&p, v, "x"); command != c.want {
+		if action, command := LostNodeAdvice(&p.RelocationInput, v, "x"); command != c.want {
 			t.Errorf("%s: %s: %s; want %q", name, action, command, c.want)
 		}
 		_, action, _ := downAdvice(p, &api.Volume{UUID: "u", Name: "v1", Primary: "x", Replicas: v.Config.Members()})
@@ -111,7 +111,7 @@ func TestSharedVolumeIsNotGivenUp(t *testing.T) {
 	v := p.Storage.Volumes["u"]
 	v.LV, v.Store = "lv-uuid", "lv://vg/lv"
 	p.Storage.Workers["x"] = &storage.Worker{} // it is known to be dead
-	if action, command := LostNodeAdvice(&p, v, "x"); command == "" || strings.Contains(command, "delete") {
+	if action, command := LostNodeAdvice(&p.RelocationInput, v, "x"); command == "" || strings.Contains(command, "delete") {
 		t.Errorf("%s: %s", action, command)
 	}
 }
@@ -122,7 +122,7 @@ func TestInSyncReplicaIsNamedFirst(t *testing.T) {
 		Others: []replica.Other{{Node: "b", State: "stale", Since: 3}}},
 		map[string]replica.State{"b": {}})
 	p.Members.Members["x"].Status = members.Fenced
-	if action, command := LostNodeAdvice(&p, p.Storage.Volumes["u"], "x"); strings.Contains(command, "--node b") {
+	if action, command := LostNodeAdvice(&p.RelocationInput, p.Storage.Volumes["u"], "x"); strings.Contains(command, "--node b") {
 		t.Errorf("a is in sync and not mentioned: %s: %s", action, command)
 	}
 }
@@ -132,7 +132,7 @@ func TestSharedStoreNeedsADeadNode(t *testing.T) {
 	p := viewWithReplicas(replica.Config{Primary: "x", ISR: []string{"x"}}, nil)
 	v := p.Storage.Volumes["u"]
 	v.Store = "nbd://server/export"
-	if action, command := LostNodeAdvice(&p, v, "x"); command != "clusteradm fence_manual x" {
+	if action, command := LostNodeAdvice(&p.RelocationInput, v, "x"); command != "clusteradm fence_manual x" {
 		t.Errorf("%s: %s", action, command)
 	}
 }

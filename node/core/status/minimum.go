@@ -9,7 +9,7 @@ import (
 )
 
 // writesWait reports whether a volume is served, but has too few in-sync replicas to accept writes.
-func writesWait(p *View, v *storage.Volume) bool {
+func writesWait(p *NodeInput, v *storage.Volume) bool {
 	if !v.Config.BelowMinimum() {
 		return false
 	}
@@ -26,7 +26,7 @@ func WritesWaitCause(v *storage.Volume) string {
 // addWritesWait reports a volume that is below its minimum. The problem about its redundancy has the
 // advice for each missing replica.
 func (out *problems) addWritesWait(p *View, v *storage.Volume, is string) {
-	if !writesWait(p, v) {
+	if !writesWait(&p.NodeInput, v) {
 		return
 	}
 	action := "bring the other replicas back in sync"

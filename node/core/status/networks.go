@@ -15,13 +15,13 @@ import (
 )
 
 // hasLease reports whether the admitted incarnation of a node renews its lease.
-func (p *View) hasLease(node string) bool {
+func (p *NodeInput) hasLease(node string) bool {
 	r, l := p.Members.Members[node], p.Leases[node]
 	return r != nil && r.Active() && l.Left > 0 && l.Incarnation == r.Incarnation
 }
 
 // failedLink returns what the node from reports about its link to another node on one network.
-func (p *View) failedLink(from, to string, alt bool) lease.FailedLink {
+func (p *LeaseInput) failedLink(from, to string, alt bool) lease.FailedLink {
 	for _, l := range p.Leases[from].FailedLinks {
 		if l.Node == to && l.Alt == alt {
 			return l
@@ -34,7 +34,7 @@ func (p *View) failedLink(from, to string, alt bool) lease.FailedLink {
 type brokenPairs map[string][]string
 
 // brokenPairsOf returns the pairs of running nodes whose two reports about a network satisfy failed.
-func brokenPairsOf(p *View, alt bool, failed func(a, b lease.FailedLink) bool) brokenPairs {
+func brokenPairsOf(p *NodeInput, alt bool, failed func(a, b lease.FailedLink) bool) brokenPairs {
 	out := brokenPairs{}
 	nodes := slices.DeleteFunc(slices.Sorted(maps.Keys(p.Leases)), func(n string) bool { return !p.hasLease(n) })
 	for i, a := range nodes {
@@ -58,13 +58,13 @@ func (b brokenPairs) remove(node string) {
 }
 
 // lacksCarrier reports whether the node's own interface to a network is down.
-func (p *View) lacksCarrier(node string, alt bool) bool {
+func (p *LeaseInput) lacksCarrier(node string, alt bool) bool {
 	return slices.ContainsFunc(p.Leases[node].FailedLinks, func(l lease.FailedLink) bool { return l.Alt == alt && l.NoCarrier })
 }
 
 // suspects returns those of the nodes that are most likely at fault: the nodes without a carrier, or
 // else the nodes with the most failed links.
-func (b brokenPairs) suspects(p *View, alt bool, nodes []string) []string {
+func (b brokenPairs) suspects(p *LeaseInput, alt bool, nodes []string) []string {
 	score := func(n string) int {
 		if p.lacksCarrier(n, alt) {
 			return len(p.Leases) + len(b[n])
@@ -77,7 +77,7 @@ func (b brokenPairs) suspects(p *View, alt bool, nodes []string) []string {
 
 // StrandsMembers reports whether node, as the leader, would be out of reach for the members without a second
 // address: its first link is dead, and that of another running voter with two addresses is in a better state.
-func StrandsMembers(p *View, node string) bool {
+func StrandsMembers(p *LinkInput, node string) bool {
 	all := p.Members.List()
 	if !slices.ContainsFunc(all, func(r members.Record) bool { return r.Status != members.Left && r.Addresses.Alt == "" }) {
 		return false
@@ -96,7 +96,7 @@ func StrandsMembers(p *View, node string) bool {
 		return 0
 	}
 	own := damage(node)
-	return own > 0 && slices.ContainsFunc(p.Raft.Voters, func(v string) bool {
+	return own > 0 && slices.ContainsFunc(p.Voters, func(v string) bool {
 		return p.hasLease(v) && p.Members.Members[v].Addresses.Alt != "" && damage(v) < own
 	})
 }
@@ -109,14 +109,14 @@ const deadNetworkAfter = 10 * time.Second
 // that have just recovered still count as failed, so the last port of a returning switch is not blamed.
 //
 // DeadNetworks reads the members and leases of p.
-func DeadNetworks(p *View) map[string]netip.Prefix {
+func DeadNetworks(p *NodeInput) map[string]netip.Prefix {
 	out := map[string]netip.Prefix{}
 	for _, alt := range []bool{false, true} {
 		broken := brokenPairsOf(p, alt, func(a, b lease.FailedLink) bool { return a.Faulty || b.Faulty })
 		if len(broken) == 0 {
 			continue
 		}
-		suspects := broken.suspects(p, alt, slices.Sorted(maps.Keys(broken)))
+		suspects := broken.suspects(&p.LeaseInput, alt, slices.Sorted(maps.Keys(broken)))
 		node := suspects[0]
 		recent := func(peer string) bool { return p.failedLink(node, peer, alt).Dead < deadNetworkAfter }
 		if len(suspects) == 1 && !slices.ContainsFunc(broken[node], recent) {
@@ -129,9 +129,9 @@ func DeadNetworks(p *View) map[string]netip.Prefix {
 // networkProblems reports the failed links of both cluster networks, at the nodes that explain them.
 func networkProblems(p View) (out problems) {
 	for _, alt := range []bool{false, true} {
-		broken := brokenPairsOf(&p, alt, func(a, b lease.FailedLink) bool { return a.Faulty || b.Faulty })
+		broken := brokenPairsOf(&p.NodeInput, alt, func(a, b lease.FailedLink) bool { return a.Faulty || b.Faulty })
 		for len(broken) > 0 {
-			suspects := broken.suspects(&p, alt, slices.Sorted(maps.Keys(broken)))
+			suspects := broken.suspects(&p.LeaseInput, alt, slices.Sorted(maps.Keys(broken)))
 			out.add(api.ProblemNodeLinkFailed, suspects[0], linkProblem(&p, alt, suspects, broken[suspects[0]]))
 			for _, n := range suspects {
 				broken.remove(n)

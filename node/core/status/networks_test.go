@@ -75,7 +75,7 @@ func TestDLMVictims(t *testing.T) {
 		if c.change != nil {
 			c.change(p)
 		}
-		victims, quorate := DLMVictims(p)
+		victims, quorate := DLMVictims(p.LinkInput(), p.Arbiter)
 		got := ""
 		for _, v := range victims {
 			got += v.Node
@@ -123,7 +123,7 @@ func TestWhoStrandsMembers(t *testing.T) {
 		p := twoNetworks("1234", "123", "", c.dead)
 		p.Members.Members["4"].Addresses.Alt = c.fourth
 		delete(p.Leases, "4")
-		if StrandsMembers(p, "1") != c.want {
+		if StrandsMembers(p.LinkInput(), "1") != c.want {
 			t.Errorf("%s: the result is not %v", c.name, c.want)
 		}
 	}
@@ -132,7 +132,7 @@ func TestWhoStrandsMembers(t *testing.T) {
 func TestOnePairBlamesNoLeader(t *testing.T) {
 	p := twoNetworks("123", "123", "", "12")
 	p.Members.Members["3"].Addresses.Alt = ""
-	if StrandsMembers(p, "1") {
+	if StrandsMembers(p.LinkInput(), "1") {
 		t.Error("the leader is blamed, although the link of 2 may be the dead one")
 	}
 }
@@ -152,7 +152,7 @@ func TestDeadNetworksBlameOneNode(t *testing.T) {
 	} {
 		p := twoNetworks("123", "123", "", c.dead)
 		c.change(p)
-		got := DeadNetworks(p)
+		got := DeadNetworks(&p.NodeInput)
 		if _, blamed := got["1"]; blamed != c.want || !c.want && len(got) > 0 {
 			t.Errorf("%s: %v", c.name, got)
 		}

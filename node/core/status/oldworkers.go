@@ -28,7 +28,7 @@ func oldWorkersOf(l lease.Seen) OldWorkersReport {
 }
 
 // OldStorageWorkers returns the sorted names of the nodes whose storage worker last ran an earlier version.
-func OldStorageWorkers(p *View) (nodes []string) {
+func OldStorageWorkers(p *LeaseInput) (nodes []string) {
 	for _, node := range slices.Sorted(maps.Keys(p.Leases)) {
 		if slices.Contains(oldWorkersOf(p.Leases[node]).OldWorkers, string(ipc.Storage)) {
 			nodes = append(nodes, node)

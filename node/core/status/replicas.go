@@ -15,7 +15,7 @@ import (
 )
 
 // reportOf returns a node's report on its replica of a volume, or nil if there is no recent report.
-func (p *View) reportOf(node, id string) *ipc.VolumeReport {
+func (p *ReplicaInput) reportOf(node, id string) *ipc.VolumeReport {
 	if w := p.Storage.Workers[node]; w != nil && w.Incarnation == "" {
 		return nil // any report predates the exit of its storage worker
 	}

@@ -30,7 +30,7 @@ type RetainedVolume struct {
 }
 
 // Retained returns the retained space of each tenant that has any. Only the leader knows it.
-func (p *View) Retained() map[string]Retained {
+func (p *NodeInput) Retained() map[string]Retained {
 	out := map[string]Retained{}
 	for _, volumes := range []map[string]*storage.Volume{p.Storage.Volumes, p.Storage.Deleted} {
 		for _, v := range volumes {
@@ -73,7 +73,7 @@ func IsRetaining(v *storage.Volume) bool {
 	return v.Owner != "" && (len(v.Snapshots) > 0 || v.IsHidden() || v.State == storage.Deleted)
 }
 
-func (p *View) retainedBy(v *storage.Volume) RetainedVolume {
+func (p *NodeInput) retainedBy(v *storage.Volume) RetainedVolume {
 	out, id := RetainedVolume{Volume: v}, v.Config.UUID
 	var snapshotSizes int64
 	for i := range v.Snapshots {
@@ -99,7 +99,7 @@ func (p *View) retainedBy(v *storage.Volume) RetainedVolume {
 }
 
 // addReplicas adds the space of the largest replica to r. It adds limit if no node has reported any.
-func (p *View) addReplicas(r *RetainedVolume, limit int64, space func(node string) (bytes int64, reported bool)) {
+func (p *NodeInput) addReplicas(r *RetainedVolume, limit int64, space func(node string) (bytes int64, reported bool)) {
 	largest, members := int64(-1), r.Config.Members()
 	for _, node := range members {
 		if bytes, reported := space(node); reported {
@@ -117,7 +117,7 @@ func (p *View) addReplicas(r *RetainedVolume, limit int64, space func(node strin
 // addSnapshots adds the space of the volume's snapshots to r. A report that does not list the newest
 // snapshots may miss all writes before them. Snapshots on nodes that are down cannot grow, so they keep
 // their last report.
-func (p *View) addSnapshots(r *RetainedVolume, limit int64) {
+func (p *NodeInput) addSnapshots(r *RetainedVolume, limit int64) {
 	var used int64
 	var newest uint64
 	for _, node := range r.Config.Members() {

@@ -40,7 +40,7 @@ func (p *View) NodeWithSetAside(v *storage.Volume) string {
 }
 
 // NodeWithUnlisted returns a node that reports a replica which the volume's record does not list, or "".
-func (p *View) NodeWithUnlisted(uuid string) string {
+func (p *LeaseInput) NodeWithUnlisted(uuid string) string {
 	for _, node := range slices.Sorted(maps.Keys(p.Leases)) {
 		if slices.Contains(SetAsideReportOf(p.Leases[node]).Unlisted, uuid) {
 			return node

@@ -17,7 +17,7 @@ import (
 // SlowDisks returns the replicas of a volume whose nodes are running and whose disks are slow. It
 // includes the findings of a previous primary, because its successor needs time for its own. It uses
 // only p.Storage and p.Leases.
-func (p *View) SlowDisks(c *replica.Config) (out []core.SlowDisk) {
+func (p *ReplicaInput) SlowDisks(c *replica.Config) (out []core.SlowDisk) {
 	all := c.Members()
 	for _, n := range all {
 		r := p.reportOf(n, c.UUID)

@@ -41,7 +41,7 @@ func DiscardSnapshotsCommand(v *storage.Volume, node string) string {
 }
 
 // SnapshotReport returns what a node with a lease reports about its snapshots of v, or the zero value.
-func (p *View) SnapshotReport(v *storage.Volume, node string) ipc.SnapshotReport {
+func (p *LeaseInput) SnapshotReport(v *storage.Volume, node string) ipc.SnapshotReport {
 	if l := p.Leases[node]; l.Left > 0 {
 		if r := l.Report(v.Config.UUID); r != nil && r.Snapshots != nil {
 			return *r.Snapshots
@@ -63,7 +63,7 @@ func snapshotCheckOf(r *ipc.SnapshotReport) api.SnapshotCheck {
 }
 
 // DisputedSnapshots returns the snapshots of v that differ between its replicas, with no majority.
-func (p *View) DisputedSnapshots(v *storage.Volume) []*storage.Snapshot {
+func (p *LeaseInput) DisputedSnapshots(v *storage.Volume) []*storage.Snapshot {
 	differs := map[uint64]bool{}
 	for _, node := range v.Config.Members() {
 		for _, c := range p.SnapshotReport(v, node).List {
@@ -74,7 +74,7 @@ func (p *View) DisputedSnapshots(v *storage.Volume) []*storage.Snapshot {
 }
 
 // SnapshotCopyError returns why the replica of v on node cannot copy snapshots, or "".
-func (p *View) SnapshotCopyError(v *storage.Volume, node string) string {
+func (p *LeaseInput) SnapshotCopyError(v *storage.Volume, node string) string {
 	why := ""
 	for i := range v.Snapshots {
 		if s := &v.Snapshots[i]; s.On(node) {
@@ -87,7 +87,7 @@ func (p *View) SnapshotCopyError(v *storage.Volume, node string) string {
 }
 
 // SnapshotUsage returns the number and the disk space of the snapshots of v.
-func (p *View) SnapshotUsage(v *storage.Volume) api.SnapshotUsage {
+func (p *LeaseInput) SnapshotUsage(v *storage.Volume) api.SnapshotUsage {
 	u := api.SnapshotUsage{Volume: v.Name, Quota: v.SnapshotLimit(), Default: v.SnapshotQuota == 0}
 	u.Count = len(SnapshotsWhere(v, (*storage.Snapshot).Usable))
 	for _, node := range v.Config.Members() {
@@ -97,7 +97,7 @@ func (p *View) SnapshotUsage(v *storage.Volume) api.SnapshotUsage {
 }
 
 // RollbackOf returns the unfinished rollback of v, or nil.
-func (p *View) RollbackOf(v *storage.Volume) *api.VolumeRollback {
+func (p *NodeInput) RollbackOf(v *storage.Volume) *api.VolumeRollback {
 	r := v.Rollback
 	if r == nil {
 		return nil

@@ -14,14 +14,14 @@ import (
 const MaxReplicas = 3
 
 // RunsStorage reports whether a node is a member with a lease and a running storage worker.
-func (p *View) RunsStorage(node string) bool {
+func (p *NodeInput) RunsStorage(node string) bool {
 	r, l := p.Members.Members[node], p.Leases[node]
 	return r != nil && r.Active() && r.Roles.Storage && l.Left > 0 && l.Workers[string(ipc.Storage)].State != "down"
 }
 
 // CanTake reports whether a new replica of a volume can be placed on a node now. It does not check
 // the free space.
-func (p *View) CanTake(v *storage.Volume, node string) bool {
+func (p *RelocationInput) CanTake(v *storage.Volume, node string) bool {
 	if v.Store != "" || v.Config.InSync(node) || v.Config.Other(node) != nil || v.Dropped[node] != 0 ||
 		!p.RunsStorage(node) || !p.Drained[node].IsZero() || StorageUnmounted(p.Leases[node]) {
 		return false

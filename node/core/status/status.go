@@ -13,33 +13,26 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/fencing"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/lockspace"
-	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
 	fsmpr "github.com/blockhouse-san/blockhouse/membership/fsm/pr"
-	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/lease"
-	"github.com/blockhouse-san/blockhouse/node/erasure"
-	"github.com/blockhouse-san/blockhouse/node/recovery"
 )
 
-// View is a point-in-time view of everything that the status is computed from.
+// View is a point-in-time view of everything that the status is computed from. The control process builds
+// the only complete one. A decision takes one of the smaller input types instead (inputs.go).
 type View struct {
+	RelocationInput
 	Node    string // the responding node
 	Version string
 	Index   uint64
-	Stale   bool // the view is not confirmed by a leader
 	Profile string
-	Members *members.State
 	Fences  []fencing.Open
 	// FenceWhy holds what each open fence is waiting for, by node. It is set only on the leader.
 	FenceWhy map[string]string
-	History  []fencing.Record
 	Held     map[string]fencing.Held
-	Storage  *storage.State
 	Reserved *fsmpr.State
 	Locks    *lockspace.State
 	Raft     Raft
 	Life     uint64 // cluster incarnation
-	Format   uint32 // active cluster format
 	Wanted   int    // desired number of voters
 	Arbiter  *api.Arbiter
 	Race     string
@@ -53,35 +46,17 @@ type View struct {
 	// Apart reports a split brain, in which another partition of the same nodes kept running. It is
 	// nil if there is none.
 	Apart *api.Problem
-	// Drained holds the start of the drain of each drained node, by node name.
-	Drained map[string]time.Time
-	// Stopping is the set of nodes that have just announced a shutdown. It is set only on the leader.
-	Stopping map[string]bool
 	// Standby is the set of nodes that an operator has put in standby.
 	Standby map[string]bool
 	// FencesPrograms is the result of the function with that name. It is set only on the leader.
 	FencesPrograms map[string]bool
-	// NodeLabels holds the labels of each node, by node name.
-	NodeLabels map[string]api.Labels
-	// Replacements describes the lost nodes that an operator is replacing.
-	Replacements Replacements
-	// Restored holds the volumes, by UUID, whose authoritative replica has not been determined yet.
-	Restored map[string]recovery.Verdict
 	// CutOff holds the running hosts that have no path to the primary of a volume that they use, by volume
 	// UUID. It is set only on the leader.
 	CutOff map[string][]string
-	// Differences holds the recorded differences between replicas, by the UUID of the volume.
-	Differences map[string]Difference
-	// Unverified holds the UUIDs of the volumes with recorded unverified blocks.
-	Unverified map[string]struct{}
-	// ErasurePause is set while automatic erasure is paused after a restore or a forced quorum.
-	ErasurePause *erasure.Pause
 	// Disks holds the state of each node on the quorum disk, by node name.
 	Disks map[string]*api.QuorumDisk
-	// Leases holds the lease of each node. It is nil except on the leader.
-	Leases map[string]lease.Seen
-	Hangs  []Failure // leader tasks that are stuck
-	Ills   map[string]NodeHealth
+	Hangs []Failure // leader tasks that are stuck
+	Ills  map[string]NodeHealth
 	// Findings and Unreached hold the results of the responding node's own probes, which need no leader.
 	Findings  []Finding
 	Unreached []lease.Unreached

@@ -15,7 +15,7 @@ import (
 // absent replicas. It returns "" if one of them may serve. After a power loss, the replicas
 // determine which of them has the newest data. If all disks were rolled back, no replica may serve
 // without an operator's decision.
-func SuspendedAdvice(p *View, v *storage.Volume) (action, command string) {
+func SuspendedAdvice(p *ReplicaInput, v *storage.Volume) (action, command string) {
 	c, name, a := &v.Config, v.Name, p.Assess(v)
 	x := a.States()
 	if !x.Stuck() || len(c.Members()) < 2 {
@@ -104,7 +104,7 @@ func failingDiskAlternative(a recovery.Assessment, v *storage.Volume) string {
 
 // lastResortAdvice returns the advice on which replica to use if the in-sync replicas never return, or ""
 // if there is no candidate.
-func lastResortAdvice(p *View, v *storage.Volume) string {
+func lastResortAdvice(p *RelocationInput, v *storage.Volume) string {
 	if best := p.Assess(v).Best(); best != "" {
 		return "; if that is impossible, force-promote the replica on " + best + ", which is missing writes: " +
 			recovery.Command(v.Name, best)

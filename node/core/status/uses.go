@@ -10,7 +10,7 @@ import (
 )
 
 // LiveSessions returns the iSCSI sessions on the nodes that hold a lease. Only the leader knows them.
-func (p *View) LiveSessions() (out []api.Session) {
+func (p *LeaseInput) LiveSessions() (out []api.Session) {
 	for _, node := range slices.Sorted(maps.Keys(p.Leases)) {
 		if l := p.Leases[node]; l.Left > 0 {
 			out = append(out, l.Sessions...)
@@ -21,7 +21,7 @@ func (p *View) LiveSessions() (out []api.Session) {
 
 // WithSessions completes the uses that the cluster state records for a volume. It adds one use for
 // each initiator that is logged in to the target of one of the LUNs.
-func (p *View) WithSessions(recorded storage.Uses) storage.Uses {
+func (p *LeaseInput) WithSessions(recorded storage.Uses) storage.Uses {
 	writable := map[string]bool{} // by target
 	for _, u := range recorded {
 		if u.Kind == storage.UsedByLUN {

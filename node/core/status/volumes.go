@@ -212,7 +212,7 @@ func isPromoting(r *ipc.VolumeReport) bool {
 
 // hangError returns the error that a node reports for a volume whose commands do not complete, or
 // "".
-func (p *View) hangError(node, id string) string {
+func (p *ReplicaInput) hangError(node, id string) string {
 	if r := p.reportOf(node, id); r != nil && r.State == "serving" && (r.Replica == nil || r.Replica.Role != core.Suspended) {
 		return r.Error
 	}
@@ -252,7 +252,7 @@ func volumeProblems(p View, s *api.Status) (out problems) {
 		is += " is "
 		out.addHostFaults(&p, rec, is)
 		out.addReserve(&v)
-		if d := DifferenceOf(&p, rec); d.Bytes > 0 {
+		if d := DifferenceOf(p.VerificationInput(), rec); d.Bytes > 0 {
 			out.add(api.ProblemVolumeReplicasDiffer, v.Name, api.Problem{Severity: api.HealthDegraded,
 				What: is + "inconsistent across replicas",
 				Cause: "the replicas differ in " + Bytes(d.Bytes) + ", and it is not known which one is correct; " +
@@ -343,8 +343,8 @@ func downAdvice(p View, v *api.Volume) (code api.ProblemCode, action, command st
 	var c *replica.Config
 	var lastResort string
 	if rec := p.Storage.Volumes[v.UUID]; rec != nil {
-		c, lastResort = &rec.Config, lastResortAdvice(&p, rec)
-		if a, cmd := SuspendedAdvice(&p, rec); a != "" {
+		c, lastResort = &rec.Config, lastResortAdvice(&p.RelocationInput, rec)
+		if a, cmd := SuspendedAdvice(&p.ReplicaInput, rec); a != "" {
 			return api.ProblemVolumeSuspended, a, cmd
 		}
 	}

@@ -35,7 +35,7 @@ func (a account) left(retained int64) int64 {
 }
 
 // Available returns how many more bytes a tenant may provision under a quota that is not 0.
-func Available(p *status.View, tenant string, quota int64) int64 {
+func Available(p *status.NodeInput, tenant string, quota int64) int64 {
 	a := account{quota: quota, provisioned: p.Storage.UsageOf(tenant).Bytes}
 	return a.left(p.Retained()[tenant].Bytes)
 }

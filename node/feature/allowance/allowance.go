@@ -30,7 +30,7 @@ func New(deps feature.Deps) feature.Feature {
 }
 
 // exceeding returns the accounts of the tenants whose measured space exceeds their allowance, sorted by name.
-func exceeding(deps *feature.Deps, p *status.View) (out []account) {
+func exceeding(deps *feature.Deps, p *status.NodeInput) (out []account) {
 	for tenant, r := range p.Retained() {
 		if quota := quotaOf(deps, tenant); quota > 0 && r.Bytes > quota {
 			out = append(out, account{tenant: tenant, quota: quota, retained: r})
@@ -44,7 +44,7 @@ func problems(deps *feature.Deps, p *status.View) (out []api.Problem) {
 	if p.Stale {
 		return nil
 	}
-	for _, a := range exceeding(deps, p) {
+	for _, a := range exceeding(deps, &p.NodeInput) {
 		out = append(out, api.Problem{Severity: api.HealthDegraded, Code: api.ProblemTenantOverAllowance, Kind: "tenant", Name: a.tenant,
 			What:    "the snapshots and deleted volumes of tenant " + a.tenant + " exceed their allowance of " + status.Bytes(a.quota),
 			Cause:   "they occupy " + largestParts(a.retained),
@@ -67,7 +67,7 @@ func record(ctx context.Context, deps *feature.Deps) {
 	}
 	p := deps.View(ctx)
 	var over []string
-	for _, a := range exceeding(deps, &p) {
+	for _, a := range exceeding(deps, &p.NodeInput) {
 		over = append(over, a.tenant)
 	}
 	if p.Stale || slices.Equal(over, p.Storage.OverAllowance) {

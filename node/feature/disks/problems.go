@@ -93,7 +93,7 @@ func blockedReplacements(p status.View) (out []api.Problem) {
 			spots = append(spots, placement.StorageNode{Node: node, Online: true})
 		}
 	}
-	paths := sync.OnceValue(func() *placement.Paths { return placement.NewPaths(&p) })
+	paths := sync.OnceValue(func() *placement.Paths { return placement.NewPaths(&p.NodeInput) })
 	for _, v := range p.Storage.Volumes {
 		for _, old := range slices.Sorted(maps.Keys(v.Replacing)) {
 			for _, host := range paths().BlockingHosts(v, spots, old) {

@@ -43,7 +43,7 @@ func New(deps feature.Deps, features func() []feature.Feature) feature.Feature {
 
 // waiting returns the erasures that are due and withheld, sorted by volume.
 func (r *reviewer) waiting(p status.View) []api.Erasure {
-	gate, items := status.ErasureGate(&p), []api.Erasure{}
+	gate, items := status.ErasureGate(&p.ErasureInput), []api.Erasure{}
 	for _, f := range r.features() {
 		if f.Erasures == nil {
 			continue

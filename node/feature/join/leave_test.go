@@ -27,7 +27,7 @@ func TestCheckRemoval(t *testing.T) {
 		{"n4", members.Fenced, ""},
 	} {
 		ms := &members.State{Members: map[string]*members.Record{c.node: {Name: c.node, Status: c.status}}}
-		err := checkRemoval(&status.View{Members: ms, Storage: st}, c.node)
+		err := checkRemoval(&status.NodeInput{Members: ms, Storage: st}, c.node)
 		if (err != nil) != (c.next != "") || err != nil && api.AsError(err).Next != c.next {
 			t.Errorf("%s, %s: %v", c.node, c.status, err)
 		}

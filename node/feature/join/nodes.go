@@ -49,7 +49,7 @@ func (jo *Joins) nodeRemove(ctx context.Context, _ api.Principal, req api.ByName
 		return api.Done{}, err
 	}
 	p := jo.View(ctx)
-	if err := checkRemoval(&p, name); err != nil {
+	if err := checkRemoval(&p.NodeInput, name); err != nil {
 		return api.Done{}, err
 	}
 	if err := jo.fences.RefusePendingWrites(ctx, name); err != nil {
@@ -89,7 +89,7 @@ func (jo *Joins) forgetRemoved(ctx context.Context, node string) (bool, error) {
 
 // checkRemoval returns an error if a node cannot be removed yet. The error's hint is the command
 // that resolves the problem.
-func checkRemoval(p *status.View, node string) error {
+func checkRemoval(p *status.NodeInput, node string) error {
 	r := p.Members.Members[node]
 	if r == nil || r.Status == members.Evicted {
 		return nil // the state machine decides these cases

@@ -79,7 +79,7 @@ func (jo *Joins) awaitReplaceable(ctx context.Context, node string, q api.NodeRe
 // replacement returns the planner for the present state.
 func (jo *Joins) replacement(ctx context.Context, node string, q api.NodeReplace) (placement.NodeReplacement, error) {
 	p := jo.View(ctx)
-	r := placement.NodeReplacement{View: &p, Node: node, GiveUp: q.GiveUp, Uses: jo.Uses}
+	r := placement.NodeReplacement{Input: &p.RelocationInput, Node: node, GiveUp: q.GiveUp, Uses: jo.Uses}
 	switch {
 	case p.Stale:
 		return r, api.Errorf(api.CodeNoQuorum, advice.Run("node replace %s", node),

@@ -102,7 +102,7 @@ func (w *mountWatch) report() any {
 func reportedMounts(p *status.View) map[string]map[string]mountReport {
 	out := map[string]map[string]mountReport{}
 	for node, l := range p.Leases {
-		if !running(p, node) {
+		if !running(&p.NodeInput, node) {
 			continue
 		}
 		report, _ := lease.FeatureReport[nodeReport](l, reportKey)
@@ -117,7 +117,7 @@ func reportedMounts(p *status.View) map[string]map[string]mountReport {
 }
 
 // running reports whether a node is an active member and has its lease.
-func running(p *status.View, node string) bool {
+func running(p *status.NodeInput, node string) bool {
 	m := p.Members.Members[node]
 	return m != nil && m.Active() && p.Leases[node].Left > 0
 }

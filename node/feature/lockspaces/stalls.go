@@ -103,7 +103,7 @@ func (w *stallWatch) update(steps map[string]string, now env.Boot) {
 func stalledNodes(p *status.View, space, step string) (nodes []string, long bool) {
 	for _, node := range p.Locks.Spaces[space].Members() {
 		report, _ := lease.FeatureReport[stallReport](p.Leases[node], stallsKey)
-		if s := report[space]; s.Step == step && running(p, node) {
+		if s := report[space]; s.Step == step && running(&p.NodeInput, node) {
 			nodes, long = append(nodes, node), long || s.Long
 		}
 	}

@@ -18,6 +18,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/drain"
+	"github.com/blockhouse-san/blockhouse/node/core/leader"
 	"github.com/blockhouse-san/blockhouse/node/core/localnode"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
 )
@@ -33,12 +34,26 @@ const strandedTimeout = time.Minute
 // longer stall, the leader does not know whether the host had a path in between.
 const maxCheckGap = 10 * time.Second
 
+// strandedInput is the input of the decision to evict a stranded host.
+type strandedInput struct {
+	status.NodeInput
+	Locks    *lockspace.State
+	Fences   []fencing.Open
+	Voters   []string
+	Stopping map[string]bool // the nodes that have just announced a shutdown
+}
+
+func newStrandedInput(nodes *status.NodeInput, locks *lockspace.State, fences []fencing.Open, voters []string,
+	stopping map[string]bool) *strandedInput {
+	return &strandedInput{*nodes, locks, fences, voters, stopping}
+}
+
 // strandedHosts returns the stranded hosts, each with one of the volumes that it cannot reach.
-func strandedHosts(p *status.View) map[string]*storage.Volume {
+func strandedHosts(p *strandedInput) map[string]*storage.Volume {
 	hosts := map[string][]lockspace.Claim{} // by WWID
 	for _, c := range p.Locks.Claims {
 		// A claim begins before its mount and ends after it. Only a mount holds locks.
-		if c.Kind == lockspace.SharedMount && running(p, c.Node) && slices.Contains(p.Leases[c.Node].Mounts, c.Table) {
+		if c.Kind == lockspace.SharedMount && running(&p.NodeInput, c.Node) && slices.Contains(p.Leases[c.Node].Mounts, c.Table) {
 			for _, id := range c.Disk.WWIDs {
 				hosts[id] = append(hosts[id], c)
 			}
@@ -46,7 +61,7 @@ func strandedHosts(p *status.View) map[string]*storage.Volume {
 	}
 	out := map[string]*storage.Volume{}
 	for _, v := range p.Storage.Volumes {
-		if node := strandedHost(p, v, hosts["naa."+v.Identity.NAA]); node != "" && (out[node] == nil || v.Name < out[node].Name) {
+		if node := strandedHost(&p.NodeInput, v, hosts["naa."+v.Identity.NAA]); node != "" && (out[node] == nil || v.Name < out[node].Name) {
 			out[node] = v
 		}
 	}
@@ -56,7 +71,7 @@ func strandedHosts(p *status.View) map[string]*storage.Volume {
 // strandedHost returns the only host that has mounted a filesystem on v and has no session with its
 // primary, or "". The primary must be serving, and another host of that filesystem must reach it over
 // the network, because the fault could otherwise be the primary's.
-func strandedHost(p *status.View, v *storage.Volume, mounts []lockspace.Claim) (node string) {
+func strandedHost(p *status.NodeInput, v *storage.Volume, mounts []lockspace.Claim) (node string) {
 	primary := v.Config.Primary
 	if len(mounts) < 2 || !running(p, primary) || !status.ReplicaWorks(p.Leases[primary].Report(v.Config.UUID), "serving") {
 		return ""
@@ -86,10 +101,10 @@ func strandedHost(p *status.View, v *storage.Volume, mounts []lockspace.Claim) (
 
 // dispensable reports whether the cluster keeps its quorum and its volumes writable without a node. A
 // node with an exclusive disk is needed too, because that disk may still work.
-func dispensable(p *status.View, node string) bool {
+func dispensable(p *strandedInput, node string) bool {
 	others := func(nodes []string) int {
 		return len(slices.DeleteFunc(slices.Clone(nodes), func(n string) bool {
-			return n == node || !running(p, n) || p.Stopping[n] || p.Members.Members[n].Status == members.Leaving
+			return n == node || !running(&p.NodeInput, n) || p.Stopping[n] || p.Members.Members[n].Status == members.Leaving
 		}))
 	}
 	for _, v := range p.Storage.Volumes {
@@ -100,12 +115,12 @@ func dispensable(p *status.View, node string) bool {
 			return false
 		}
 	}
-	return len(p.Fences) == 0 && 2*others(p.Raft.Voters) > len(p.Raft.Voters)
+	return len(p.Fences) == 0 && 2*others(p.Voters) > len(p.Voters)
 }
 
 // usesOtherVolume reports whether a node has a session with the primary of a volume from which it has
 // mounted no shared filesystem. A fence would take that working disk away.
-func usesOtherVolume(p *status.View, node string) bool {
+func usesOtherVolume(p *strandedInput, node string) bool {
 	rec := p.Members.Members[node]
 	names := append([]string{rec.InitiatorName}, rec.OtherInitiators...)
 	for id, luns := range p.Storage.AllLUNs() {
@@ -140,12 +155,12 @@ func targetsCanFence(v machines.View, node string) bool {
 // evictStranded is the leader task. It evicts at most one node in a round.
 func (lo *lockspaces) evictStranded(ctx context.Context) {
 	term, now := lo.Raft.Term(), lo.Clock.Now()
-	p := &status.View{Leases: lo.Table.Leases(), Stopping: lo.Lead.Stopping(),
-		Raft: status.Raft{Voters: lo.Raft.Configuration().Voters()}}
+	leases, stopping, voters := lo.Table.Leases(), lo.Lead.Stopping(), lo.Raft.Configuration().Voters()
+	var p *strandedInput // set if a host is stranded
 	var stranded map[string]*storage.Volume
 	lo.Cluster().Read(func(v machines.View) {
-		if p.Locks = v.Locks.State(); len(p.Locks.Claims) > 1 {
-			p.Members, p.Storage, p.Fences = v.Members.State(), v.Storage.Shared(), v.Fencing.OpenFences()
+		if locks := v.Locks.State(); len(locks.Claims) > 1 {
+			p = newStrandedInput(leader.NodeInputIn(v, leases), locks, v.Fencing.OpenFences(), voters, stopping)
 			stranded = strandedHosts(p)
 			maps.DeleteFunc(stranded, func(n string, _ *storage.Volume) bool {
 				return !dispensable(p, n) || usesOtherVolume(p, n) || !targetsCanFence(v, n)
@@ -172,7 +187,7 @@ func (lo *lockspaces) evictStranded(ctx context.Context) {
 		stranded[node].Name, strandedTimeout)
 	if node == lo.Self().Node {
 		lo.stranded.Clear(overdue[0].Name) // a transfer delays all changes, so a failed one is not repeated at once
-		lo.Lead.TransferLeadership(successor(p, lo.Lead.Successors(), drain.Nodes(lo.Host)), why)
+		lo.Lead.TransferLeadership(successor(&p.NodeInput, lo.Lead.Successors(), drain.Nodes(lo.Host)), why)
 	} else if _, err := lo.Lead.Evict(ctx, localnode.MemberOf(p.Members.Members[node]), why); err != nil && ctx.Err() == nil {
 		lo.Log.Warn("cannot evict a node", zap.String("victim", node), zap.Error(err))
 	}
@@ -180,7 +195,7 @@ func (lo *lockspaces) evictStranded(ctx context.Context) {
 
 // successor returns the first of the candidates that is running and not drained, or "". A successor that
 // returns leadership within strandedTimeout would never evict the stranded leader.
-func successor(p *status.View, candidates []string, drained map[string]time.Time) string {
+func successor(p *status.NodeInput, candidates []string, drained map[string]time.Time) string {
 	for _, n := range candidates {
 		if running(p, n) && drained[n].IsZero() {
 			return n

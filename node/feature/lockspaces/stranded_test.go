@@ -11,16 +11,16 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/lockspace"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
-	"github.com/blockhouse-san/blockhouse/node/core/status"
 	"github.com/blockhouse-san/blockhouse/node/ipc"
 )
 
 // mountedView returns three voters with a volume on n1 and n2, whose primary is n1.
-func mountedView(mounted, loggedIn string) *status.View {
-	p := viewOf("n1", "n2", "n3", "n4")
+func mountedView(mounted, loggedIn string) *strandedInput {
+	view := viewOf("n1", "n2", "n3", "n4")
+	p := newStrandedInput(&view.NodeInput, view.Locks, nil, nil, nil)
 	v := &storage.Volume{Name: "fs", Disk: &storage.Disk{Target: "disk", Shared: true}}
 	v.Identity.NAA, v.Config.Primary, v.Config.ISR = "60", "n1", []string{"n1", "n2"}
-	p.Storage, p.Raft.Voters = &storage.State{Volumes: map[string]*storage.Volume{"v": v}}, []string{"n1", "n2", "n3"}
+	p.Storage, p.Voters = &storage.State{Volumes: map[string]*storage.Volume{"v": v}}, []string{"n1", "n2", "n3"}
 	for n := range strings.FieldsSeq(mounted) {
 		l := p.Leases[n]
 		l.Mounts = []string{"demo:fs"}
@@ -68,13 +68,13 @@ func TestAClaimWithoutAMountStrandsNoHost(t *testing.T) {
 
 func TestAnEvictionCostsNoQuorumAndNoVolume(t *testing.T) {
 	t.Parallel()
-	for name, change := range map[string]func(*status.View){
-		"a voter is down":       func(p *status.View) { delete(p.Leases, "n3") },
-		"a voter is stopping":   func(p *status.View) { p.Stopping = map[string]bool{"n3": true} },
-		"a voter is leaving":    func(p *status.View) { p.Members.Members["n3"].Status = members.Leaving },
-		"the last replica":      func(p *status.View) { p.Storage.Volumes["v"].Config.ISR = []string{"n2"} },
-		"a replica is required": func(p *status.View) { p.Storage.Volumes["v"].Config.MinInSync = 2 },
-		"an exclusive disk": func(p *status.View) {
+	for name, change := range map[string]func(*strandedInput){
+		"a voter is down":       func(p *strandedInput) { delete(p.Leases, "n3") },
+		"a voter is stopping":   func(p *strandedInput) { p.Stopping = map[string]bool{"n3": true} },
+		"a voter is leaving":    func(p *strandedInput) { p.Members.Members["n3"].Status = members.Leaving },
+		"the last replica":      func(p *strandedInput) { p.Storage.Volumes["v"].Config.ISR = []string{"n2"} },
+		"a replica is required": func(p *strandedInput) { p.Storage.Volumes["v"].Config.MinInSync = 2 },
+		"an exclusive disk": func(p *strandedInput) {
 			p.Storage.Volumes["v"].Disk = &storage.Disk{Hosts: []storage.DiskHost{{Name: "n2", Member: true}}}
 		},
 	} {
@@ -90,13 +90,13 @@ func TestAnEvictionCostsNoQuorumAndNoVolume(t *testing.T) {
 
 func TestIncompleteEvidenceStrandsNoHost(t *testing.T) {
 	t.Parallel()
-	for name, change := range map[string]func(*status.View){
-		"the primary is evicted":      func(p *status.View) { p.Members.Members["n1"].Status = members.Evicted },
-		"the primary does not serve":  func(p *status.View) { p.Leases["n1"].Volumes[0].State = "opening" },
-		"the other host has no lease": func(p *status.View) { delete(p.Leases, "n3") },
-		"a process has the disk":      func(p *status.View) { p.Storage.Volumes["v"].Disk.Hosts[0].Process = "p" },
-		"the volume is a plain LUN":   func(p *status.View) { p.Storage.Volumes["v"].Disk = nil },
-		"two filesystems":             func(p *status.View) { p.Locks.Claims[1].Table, p.Leases["n3"].Mounts[0] = "demo:b", "demo:b" },
+	for name, change := range map[string]func(*strandedInput){
+		"the primary is evicted":      func(p *strandedInput) { p.Members.Members["n1"].Status = members.Evicted },
+		"the primary does not serve":  func(p *strandedInput) { p.Leases["n1"].Volumes[0].State = "opening" },
+		"the other host has no lease": func(p *strandedInput) { delete(p.Leases, "n3") },
+		"a process has the disk":      func(p *strandedInput) { p.Storage.Volumes["v"].Disk.Hosts[0].Process = "p" },
+		"the volume is a plain LUN":   func(p *strandedInput) { p.Storage.Volumes["v"].Disk = nil },
+		"two filesystems":             func(p *strandedInput) { p.Locks.Claims[1].Table, p.Leases["n3"].Mounts[0] = "demo:b", "demo:b" },
 	} {
 		p := mountedView("n2 n3", "n3")
 		if strandedHosts(p)["n2"] == nil {
@@ -112,7 +112,7 @@ func TestIncompleteEvidenceStrandsNoHost(t *testing.T) {
 func TestAStrandedLeaderChoosesALastingSuccessor(t *testing.T) {
 	t.Parallel()
 	drained := map[string]time.Time{"n3": time.Unix(1, 0)}
-	if got := successor(viewOf("n3", "n4", "n5"), []string{"n2", "n3", "n4", "n5"}, drained); got != "n4" {
+	if got := successor(&viewOf("n3", "n4", "n5").NodeInput, []string{"n2", "n3", "n4", "n5"}, drained); got != "n4" {
 		t.Errorf("the successor is %q, want n4", got)
 	}
 }

@@ -24,7 +24,7 @@ type topology struct {
 }
 
 func newTopology(p *status.View) *topology {
-	t := &topology{View: p, paths: placement.NewPaths(p), primaries: map[string]int{}}
+	t := &topology{View: p, paths: placement.NewPaths(&p.NodeInput), primaries: map[string]int{}}
 	for _, v := range p.Storage.Volumes {
 		if v.State == storage.Ready {
 			t.volumes = append(t.volumes, v)

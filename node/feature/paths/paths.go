@@ -26,7 +26,7 @@ func New(deps feature.Deps) feature.Feature {
 
 func (p *paths) routes(mux *httpapi.Router) {
 	feature.ReadList(p.View, mux, api.RouteListHostPaths, "HostPaths",
-		func(view status.View) []api.HostPaths { return placement.NewPaths(&view).Records() })
+		func(view status.View) []api.HostPaths { return placement.NewPaths(&view.NodeInput).Records() })
 	httpapi.Change(mux, api.RouteForgetHostPaths, p.forget)
 }
 
@@ -35,7 +35,7 @@ func (p *paths) problems(view status.View) []api.Problem {
 		return nil
 	}
 	nodes, _ := p.Lead.StorageNodes()
-	return placement.NewPaths(&view).Problems(nodes)
+	return placement.NewPaths(&view.NodeInput).Problems(nodes)
 }
 
 func (p *paths) forget(ctx context.Context, _ api.Principal, q api.HostPathsForget) (api.Done, error) {

@@ -22,7 +22,7 @@ func (r *relocator) evacuation(ctx context.Context, node string) (api.Relocation
 	if p.Members.Members[node] == nil {
 		return api.Relocation{}, nodeNotFound(node)
 	}
-	c := placement.NewCluster(p)
+	c := placement.NewCluster(&p.RelocationInput)
 	d := document(api.RelocationIdle, append(c.Evacuate(node), c.LeftBehind(node)...))
 	if e, started := s.evacuations[node]; started {
 		moved := max(e.Size-d.Size, 0)

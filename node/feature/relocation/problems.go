@@ -20,7 +20,7 @@ func (r *relocator) problems(p status.View) []api.Problem {
 	}
 	out := adviceOf(&p, s)
 	if s.rebuilds() && slices.ContainsFunc(slices.Collect(maps.Values(p.Storage.Volumes)), missesReplica) {
-		out = append(out, r.blockedRebuilds(placement.NewCluster(&p), s.healing)...)
+		out = append(out, r.blockedRebuilds(placement.NewCluster(&p.RelocationInput), s.healing)...)
 	}
 	return out
 }
@@ -47,7 +47,7 @@ func adviceOf(p *status.View, s settings) (out []api.Problem) {
 		return out
 	}
 
-	c := placement.NewCluster(p)
+	c := placement.NewCluster(&p.RelocationInput)
 	if s.healing.On() && degraded && c.MostlyDown() {
 		add(api.ProblemClusterSelfHealingPaused, "", api.Problem{
 			What:   "self-healing is paused, because more than half of the storage nodes are down",

@@ -20,7 +20,7 @@ func (r *relocator) plan(ctx context.Context) (api.Relocation, error) {
 	if err != nil {
 		return api.Relocation{}, err
 	}
-	plan := placement.NewCluster(p).Rebalance()
+	plan := placement.NewCluster(&p.RelocationInput).Rebalance()
 	var moves []byte
 	for _, m := range plan.Moves {
 		moves = fmt.Appendln(moves, m.UUID, m.Kind, m.From, m.To)
@@ -39,7 +39,7 @@ func (r *relocator) showRebalance(ctx context.Context, _ api.Principal, _ api.No
 	if err != nil {
 		return api.Relocation{}, err
 	}
-	d := document(cmp.Or(s.rebalance.State, api.RelocationIdle), placement.NewCluster(p).Progress(s.rebalance.Moves))
+	d := document(cmp.Or(s.rebalance.State, api.RelocationIdle), placement.NewCluster(&p.RelocationInput).Progress(s.rebalance.Moves))
 	d.Plan = s.rebalance.Plan
 	return d, nil
 }

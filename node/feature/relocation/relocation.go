@@ -140,7 +140,7 @@ func (r *relocator) advance(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	c := placement.NewCluster(p)
+	c := placement.NewCluster(&p.RelocationInput)
 	b := batch{relocator: r, view: p, parallel: s.healing.Parallel}
 	r.observe(c)
 	all, repairs := c.Copying()
@@ -247,7 +247,7 @@ func (b *batch) cancel(ctx context.Context, m api.Move, cause string) {
 
 // erasures returns the removals of replicas that are due.
 func (r *relocator) erasures(p status.View) []erasure.Order {
-	c := placement.NewCluster(&p)
+	c := placement.NewCluster(&p.RelocationInput)
 	out := c.Replaced()
 	s, _ := r.settings() // the leader task logs the error, and cancels nothing
 	var abandoned []api.Move

@@ -48,7 +48,7 @@ func (r *relocator) showSelfHealing(ctx context.Context, _ api.Principal, _ api.
 	if err != nil {
 		return api.SelfHealing{}, err
 	}
-	c := placement.NewCluster(p)
+	c := placement.NewCluster(&p.RelocationInput)
 	r.observe(c)
 	moves, _ := r.heal(c, s.healing)
 	return api.SelfHealing{APIVersion: api.Version, Enabled: s.healing.On(), Delay: s.healing.Delay,

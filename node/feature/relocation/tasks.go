@@ -17,7 +17,7 @@ func (r *relocator) tasks(p status.View) (out []api.Task) {
 			What: "move all replicas off node " + node, Began: e.Drain,
 			Command: advice.Run("node evacuate %s --dry-run", node)}
 		if !p.Stale {
-			setProgress(&t, placement.NewCluster(&p).Evacuate(node))
+			setProgress(&t, placement.NewCluster(&p.RelocationInput).Evacuate(node))
 			moved := max(e.Size-t.Size, 0)
 			t.Done, t.Size = t.Done+moved, t.Size+moved
 		}
@@ -37,7 +37,7 @@ func (r *relocator) tasks(p status.View) (out []api.Task) {
 	case api.RelocationRunning:
 		t.Stop = "clusteradm cluster rebalance --stop"
 		if !p.Stale {
-			setProgress(&t, placement.NewCluster(&p).Progress(s.rebalance.Moves))
+			setProgress(&t, placement.NewCluster(&p.RelocationInput).Progress(s.rebalance.Moves))
 		}
 	default:
 		return out

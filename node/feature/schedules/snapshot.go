@@ -244,7 +244,7 @@ func (w *snapshotRun) batches(ctx context.Context, ids []string) (out [][]string
 	var down [][]string
 	p := w.View(ctx)
 	for _, id := range ids {
-		if v := p.Storage.Volumes[id]; v != nil && snapshots.Served(&p, v) {
+		if v := p.Storage.Volumes[id]; v != nil && snapshots.Served(&p.NodeInput, v) {
 			out = append(out, []string{id})
 		} else {
 			down = append(down, []string{id})

@@ -9,6 +9,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
 	"github.com/blockhouse-san/blockhouse/node/core/drain"
+	"github.com/blockhouse-san/blockhouse/node/core/leader"
 	"github.com/blockhouse-san/blockhouse/node/core/lease"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
 	"github.com/blockhouse-san/blockhouse/node/core/stopping"
@@ -29,7 +30,8 @@ func (s *services) cluster() plan.Cluster {
 		if len(out.Services.Services) == 0 {
 			return
 		}
-		drained, dead := drain.In(v), status.DeadNetworks(&status.View{Members: v.Members.State(), Leases: leases})
+		nodes := leader.NodeInputIn(v, leases)
+		drained, dead := drain.In(v), status.DeadNetworks(nodes)
 		stops := stopping.In(v)
 		for _, r := range v.Members.State().List() {
 			seen := leases[r.Name]
@@ -55,7 +57,7 @@ func (s *services) cluster() plan.Cluster {
 			out.Nodes = append(out.Nodes, n)
 		}
 		out.Suspended = suspensions(v, &out)
-		out.Site.Volumes = volumesFor(&status.View{Storage: v.Storage.Shared(), Leases: leases}, out.Services, out.VolumesBelow)
+		out.Site.Volumes = volumesFor(&nodes.ReplicaInput, out.Services, out.VolumesBelow)
 	})
 	if len(out.Services.Services) > 0 {
 		out.Site.Voters = s.Raft.Configuration().Voters()
@@ -112,7 +114,7 @@ func (s *services) targetFencing() (possible bool) {
 
 // volumesFor returns the volumes that a plan depends on: those of services, and all others if a
 // service is stuck, because then the planner considers a fence.
-func volumesFor(p *status.View, st *service.State, below map[string][]string) (out []plan.Volume) {
+func volumesFor(p *status.ReplicaInput, st *service.State, below map[string][]string) (out []plan.Volume) {
 	used, stuck := map[string]bool{}, false
 	for _, x := range st.Services {
 		stuck = stuck || x.Owner != nil && x.Owner.Phase == service.Stuck

@@ -59,7 +59,7 @@ func TestAHungOrFullDiskGetsNoHostFenced(t *testing.T) {
 			c, db := runningOnN1()
 			db.Owner.Phase, c.Nodes[0].Member, c.Nodes[0].Power = phase, true, true
 			c.VolumesBelow = map[string][]string{"db": {"id"}}
-			c.Site = plan.Site{Up: map[string]bool{"n3": true}, Volumes: volumesFor(p, c.Services, c.VolumesBelow)}
+			c.Site = plan.Site{Up: map[string]bool{"n3": true}, Volumes: volumesFor(&p.ReplicaInput, c.Services, c.VolumesBelow)}
 			if got := plan.Next(c); (len(got.Steps) > 0) != acts {
 				t.Errorf("%s disk, %s service: got %+v", name, phase, got)
 			}

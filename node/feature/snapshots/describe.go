@@ -64,13 +64,13 @@ func lostError(v *storage.Volume, s *storage.Snapshot) error {
 
 // describer builds the API documents of snapshots, limited to what one principal may see.
 type describer struct {
-	p       *status.View
+	p       *status.NodeInput
 	who     api.Principal
 	clones  map[storage.SnapshotRef][]string
 	aborted map[string]uint64 // the value of the setting aborted
 }
 
-func newDescriber(p *status.View, who api.Principal) describer {
+func newDescriber(p *status.NodeInput, who api.Principal) describer {
 	d := describer{p: p, who: who, clones: map[storage.SnapshotRef][]string{}}
 	for _, v := range p.Storage.Volumes {
 		if o := v.Origin; o != nil && who.Sees(v.Owner) {
@@ -116,7 +116,7 @@ func (d describer) describe(v *storage.Volume, s *storage.Snapshot) api.Snapshot
 // Describe returns the documents of the snapshot id of the volumes with the given UUIDs.
 func Describe(p *status.View, who api.Principal, id uint64, volumes ...string) (api.SnapshotGroup, error) {
 	var out api.SnapshotGroup
-	d := newDescriber(p, who)
+	d := newDescriber(&p.NodeInput, who)
 	for _, volume := range volumes {
 		v, s, err := Find(p.Storage, who, volume, status.SnapshotID(id))
 		if err != nil {

@@ -20,7 +20,7 @@ import (
 // can store old blocks twice, so every replica with snapshots must exceed the quota, and the one with
 // the lowest usage decides. The quota is suspended during a rollback, because any snapshot may be
 // needed to replace it.
-func evictions(p *status.View, v *storage.Volume, pins storage.Pins) (out []erasure.Order) {
+func evictions(p *status.NodeInput, v *storage.Volume, pins storage.Pins) (out []erasure.Order) {
 	if v.Rollback != nil || v.SnapshotLimit() == storage.NoSnapshotQuota {
 		return nil
 	}
@@ -44,11 +44,11 @@ func evictions(p *status.View, v *storage.Volume, pins storage.Pins) (out []eras
 }
 
 // dueEvictions returns the evictions of all volumes.
-func dueEvictions(p status.View) (out []erasure.Order) {
+func dueEvictions(p *status.NodeInput) (out []erasure.Order) {
 	pins := p.Storage.Pins()
 	for _, v := range withSnapshots(p.Storage) {
 		if v.State == storage.Ready {
-			out = append(out, evictions(&p, v, pins)...)
+			out = append(out, evictions(p, v, pins)...)
 		}
 	}
 	return out
@@ -79,7 +79,7 @@ func evictable(v *storage.Volume, pins storage.Pins, now time.Time) []uint64 {
 }
 
 // majorityTime returns the time by which exemptions expire.
-func majorityTime(p *status.View) time.Time {
+func majorityTime(p *status.NodeInput) time.Time {
 	active := 0
 	for _, r := range p.Members.Members {
 		if r.Active() {
@@ -100,7 +100,7 @@ func isRecentUndo(s *storage.Snapshot, now time.Time) bool {
 
 // checkRemoval refuses to remove an exempt snapshot if that could evict older snapshots. They
 // inherit its blocks, which then count toward the quota.
-func checkRemoval(p *status.View, v *storage.Volume, s *storage.Snapshot) error {
+func checkRemoval(p *status.NodeInput, v *storage.Volume, s *storage.Snapshot) error {
 	u, now := p.SnapshotUsage(v), majorityTime(p)
 	older := status.SnapshotsWhere(v, func(o *storage.Snapshot) bool { return o.ID < s.ID && o.Usable() && !o.Held && !isRecentUndo(o, now) })
 	if !s.Usable() || !isRecentUndo(s, now) || u.Quota == api.NoSnapshotQuota || len(older) == 0 {

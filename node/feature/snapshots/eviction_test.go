@@ -53,11 +53,11 @@ func TestRemovingAnUndoSnapshotOfUnknownSize(t *testing.T) {
 	w := newWorld()
 	w.rolledBack(time.Hour)
 	clear(w.Leases)
-	if checkRemoval(&w.View, w.v, &w.v.Snapshots[3]) == nil {
+	if checkRemoval(&w.NodeInput, w.v, &w.v.Snapshots[3]) == nil {
 		t.Error("the older snapshots would be evicted when the nodes return")
 	}
 	w.v.SnapshotQuota = api.NoSnapshotQuota
-	if err := checkRemoval(&w.View, w.v, &w.v.Snapshots[3]); err != nil {
+	if err := checkRemoval(&w.NodeInput, w.v, &w.v.Snapshots[3]); err != nil {
 		t.Error(err)
 	}
 }
@@ -70,7 +70,7 @@ func TestRollbackWarnsOfARemovedPartOfItsGroup(t *testing.T) {
 	other := w.v.Clone()
 	other.Name, w.Storage.Volumes["log"] = "log", &other
 	for _, want := range []bool{false, true} {
-		got := planRollback(&w.View, api.Principal{Role: api.RoleAdmin}, w.v, s, users{}).Warnings
+		got := planRollback(&w.NodeInput, api.Principal{Role: api.RoleAdmin}, w.v, s, users{}).Warnings
 		if slices.ContainsFunc(got, func(x string) bool { return strings.Contains(x, "log no longer has") }) != want {
 			t.Errorf("removed: %v, warnings: %q", want, got)
 		}

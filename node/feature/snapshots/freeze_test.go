@@ -83,7 +83,7 @@ func TestRollbackIgnoresOnlyTheHostsThatItUnmounts(t *testing.T) {
 	t.Parallel()
 	w := newWorld()
 	hosts := storage.Uses{{Kind: storage.UsedByHost, Name: "n1"}, {Kind: storage.UsedByHost, Name: "other"}}
-	if got := userObstacles(&w.View, w.v, users{hosts, []string{"n1"}}); len(got) != 1 || !strings.HasSuffix(got[0].Message, "other") {
+	if got := userObstacles(&w.NodeInput, w.v, users{hosts, []string{"n1"}}); len(got) != 1 || !strings.HasSuffix(got[0].Message, "other") {
 		t.Errorf("%+v", got)
 	}
 }

@@ -46,7 +46,7 @@ func (m manager) setQuota(ctx context.Context, who api.Principal, req api.Named[
 		}
 	}
 	if !q.Force {
-		if err := checkLowerQuota(&p, v, usage); err != nil {
+		if err := checkLowerQuota(&p.NodeInput, v, usage); err != nil {
 			return api.SnapshotUsage{}, err
 		}
 	}
@@ -60,7 +60,7 @@ func isLower(quota, old int64) bool {
 }
 
 // checkLowerQuota refuses to lower the quota of v to that of u if this could evict snapshots.
-func checkLowerQuota(p *status.View, v *storage.Volume, u api.SnapshotUsage) error {
+func checkLowerQuota(p *status.NodeInput, v *storage.Volume, u api.SnapshotUsage) error {
 	const next = "remove snapshots first, or repeat the command with --force"
 	switch {
 	case u.Count == 0, !isLower(u.Quota, v.SnapshotLimit()):

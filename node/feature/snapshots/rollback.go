@@ -161,7 +161,7 @@ func (m manager) checkRollback(ctx context.Context, who api.Principal, c storage
 		if c.Force {
 			continue
 		}
-		if plan := planRollback(&p, who, v, s, m.usersOf(v)); len(plan.Obstacles) > 0 {
+		if plan := planRollback(&p.NodeInput, who, v, s, m.usersOf(v)); len(plan.Obstacles) > 0 {
 			return nil, &plan.Obstacles[0]
 		}
 	}

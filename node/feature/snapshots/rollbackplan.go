@@ -29,9 +29,9 @@ func (m manager) previewRollback(ctx context.Context, who api.Principal,
 	if err != nil {
 		return api.SnapshotRollbackPlan{}, err
 	}
-	plan := api.SnapshotRollbackPlan{Snapshot: newDescriber(&p, who).describe(v, s)}
+	plan := api.SnapshotRollbackPlan{Snapshot: newDescriber(&p.NodeInput, who).describe(v, s)}
 	for _, v := range volumes {
-		part := planRollback(&p, who, v, v.Snapshot(s.ID), m.usersOf(v))
+		part := planRollback(&p.NodeInput, who, v, v.Snapshot(s.ID), m.usersOf(v))
 		if shares := m.sharesOn(v); len(shares) > 0 && who.Sees("") {
 			part.Warnings = append(part.Warnings, "the rollback reverts these shares: "+strings.Join(shares, ", ")+
 				"; "+smbClientsWarning)
@@ -93,7 +93,7 @@ func (m manager) sharesOn(v *storage.Volume) (names []string) {
 }
 
 // planRollback returns the obstacles and the effects of rolling v back to s.
-func planRollback(p *status.View, who api.Principal, v *storage.Volume, s *storage.Snapshot, u users) api.SnapshotRollbackPlan {
+func planRollback(p *status.NodeInput, who api.Principal, v *storage.Volume, s *storage.Snapshot, u users) api.SnapshotRollbackPlan {
 	plan := api.SnapshotRollbackPlan{Snapshot: newDescriber(p, who).describe(v, s), Space: undoSpace(p, v, s)}
 	plan.Obstacles = userObstacles(p, v, u)
 	if len(plan.Obstacles) > 0 && !who.Sees("") { // the names may belong to the cluster
@@ -132,7 +132,7 @@ func planRollback(p *status.View, who api.Principal, v *storage.Volume, s *stora
 }
 
 // removedPartWarnings returns a warning for each volume whose part of s was removed.
-func removedPartWarnings(p *status.View, who api.Principal, s *storage.Snapshot) (out []string) {
+func removedPartWarnings(p *status.NodeInput, who api.Principal, s *storage.Snapshot) (out []string) {
 	for _, id := range s.Group {
 		other := p.Storage.Volumes[id]
 		if other == nil || !who.Sees(other.Owner) {
@@ -150,7 +150,7 @@ func obstacle(v *storage.Volume, reason api.Reason, next, why string) api.Error 
 }
 
 // userObstacles returns the users of v, whose caches would no longer match the volume.
-func userObstacles(p *status.View, v *storage.Volume, u users) (out []api.Error) {
+func userObstacles(p *status.NodeInput, v *storage.Volume, u users) (out []api.Error) {
 	remaining := p.WithSessions(u.recorded).Without(func(use storage.Use) bool {
 		return use.Kind == storage.UsedByHost && slices.Contains(u.managed, use.Name)
 	})
@@ -162,7 +162,7 @@ func userObstacles(p *status.View, v *storage.Volume, u users) (out []api.Error)
 
 // undoSpace estimates the size of the undo snapshot from the blocks that were overwritten since s.
 // The replicas do not report the blocks that were written for the first time.
-func undoSpace(p *status.View, v *storage.Volume, s *storage.Snapshot) (space int64) {
+func undoSpace(p *status.NodeInput, v *storage.Volume, s *storage.Snapshot) (space int64) {
 	for _, node := range s.Nodes {
 		var sum int64
 		for _, c := range p.SnapshotReport(v, node).List {
@@ -175,7 +175,7 @@ func undoSpace(p *status.View, v *storage.Volume, s *storage.Snapshot) (space in
 	return min(space, v.Config.Size)
 }
 
-func rollbackWarnings(p *status.View, v *storage.Volume, plan *api.SnapshotRollbackPlan) (out []string) {
+func rollbackWarnings(p *status.NodeInput, v *storage.Volume, plan *api.SnapshotRollbackPlan) (out []string) {
 	if u := p.SnapshotUsage(v); exceeds(u.Used+plan.Space, u.Quota) {
 		out = append(out, fmt.Sprintf("the snapshots will use about %s, which exceeds their quota of %s, so the oldest will be "+
 			"evicted, unless they are held or are undo snapshots of the last week; to keep them, "+

@@ -49,7 +49,7 @@ func (m manager) list(ctx context.Context, who api.Principal, req api.SnapshotQu
 	} else if volumes[0], err = findSnapshotted(p.Storage, who, req.Volume); err != nil {
 		return api.List[api.Snapshot]{}, err
 	}
-	items, d := []api.Snapshot{}, newDescriber(&p, who)
+	items, d := []api.Snapshot{}, newDescriber(&p.NodeInput, who)
 	if d.aborted, err = aborted.Get(m.Host); err != nil {
 		return api.List[api.Snapshot]{}, err
 	}
@@ -69,7 +69,7 @@ func (m manager) show(ctx context.Context, who api.Principal, req api.OfSnapshot
 	if err != nil {
 		return api.Snapshot{}, err
 	}
-	d := newDescriber(&p, who)
+	d := newDescriber(&p.NodeInput, who)
 	d.aborted, err = aborted.Get(m.Host)
 	return d.describe(v, s), err
 }
@@ -125,14 +125,14 @@ func (m manager) remove(ctx context.Context, who api.Principal, req api.OfSnapsh
 	if !who.Sees("") && (s.By != "" || s.Purpose != storage.ForUser && s.Purpose != storage.ForRollback) {
 		return api.Done{}, who.Require(api.RoleAdmin, "remove snapshot "+fullName(v, s)+", which the cluster manages")
 	}
-	if err := checkRemoval(&p, v, s); err != nil {
+	if err := checkRemoval(&p.NodeInput, v, s); err != nil {
 		return api.Done{}, err
 	}
 	if err := m.removeSnapshot(ctx, erasure.Requested, v.Config.UUID, s.ID, erasure.ByUser); err != nil {
 		return api.Done{}, err
 	}
 	text := "snapshot " + fullName(v, s) + " was removed"
-	if clones := newDescriber(&p, who).describe(v, s).Clones; len(clones) > 0 {
+	if clones := newDescriber(&p.NodeInput, who).describe(v, s).Clones; len(clones) > 0 {
 		text += "; its space stays in use while these volumes read from it: " + strings.Join(clones, ", ")
 	}
 	return api.Done{APIVersion: api.Version, Index: m.Cluster().Index(), Message: text}, nil

@@ -7,6 +7,8 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/leader"
+	"github.com/blockhouse-san/blockhouse/node/core/status"
+	"github.com/blockhouse-san/blockhouse/node/erasure"
 	"github.com/blockhouse-san/blockhouse/node/feature"
 	"github.com/blockhouse-san/blockhouse/node/ipc"
 )
@@ -22,7 +24,7 @@ func New(deps feature.Deps, backingUp func() (map[string]bool, error)) feature.F
 		Routes:   m.routes,
 		Problems: problems,
 		Tasks:    tasks,
-		Erasures: dueEvictions,
+		Erasures: func(p status.View) []erasure.Order { return dueEvictions(&p.NodeInput) },
 		LeaderTasks: []leader.Task{
 			deps.InfrequentTask("maintain snapshots", func(ctx context.Context) { m.maintain(ctx, planner) }),
 		},

@@ -136,7 +136,7 @@ func (m manager) awaitServed(ctx context.Context, operation string, volumes ...s
 		p := m.View(ctx)
 		var err error
 		for _, id := range volumes {
-			err = cmp.Or(err, checkServed(&p, operation, id))
+			err = cmp.Or(err, checkServed(&p.NodeInput, operation, id))
 		}
 		if err == nil || api.AsError(err).Code != api.CodeConflict || m.Clock.Now() >= end ||
 			m.Clock.Sleep(ctx, pollInterval) != nil {
@@ -145,7 +145,7 @@ func (m manager) awaitServed(ctx context.Context, operation string, volumes ...s
 	}
 }
 
-func checkServed(p *status.View, operation, id string) error {
+func checkServed(p *status.NodeInput, operation, id string) error {
 	v := p.Storage.Volumes[id]
 	if v == nil {
 		return status.VolumeNotFound(id)
@@ -158,7 +158,7 @@ func checkServed(p *status.View, operation, id string) error {
 }
 
 // Served reports whether the primary of v is able to take a snapshot.
-func Served(p *status.View, v *storage.Volume) bool {
+func Served(p *status.NodeInput, v *storage.Volume) bool {
 	r := p.Leases[v.Config.Primary].Report(v.Config.UUID)
 	return p.RunsStorage(v.Config.Primary) && r != nil && r.State == "serving"
 }

@@ -54,7 +54,7 @@ type work struct {
 }
 
 // plan returns the commands and the removals that are due. The removals come first.
-func (u *upkeep) plan(p *status.View, now env.Boot) ([]fsm.Command, []erasure.Order) {
+func (u *upkeep) plan(p *status.SnapshotInput, now env.Boot) ([]fsm.Command, []erasure.Order) {
 	var out work
 	last, pins := *u, p.Storage.Pins()
 	u.since, u.pauses = map[phase]env.Boot{}, map[string]syncPause{}
@@ -66,7 +66,7 @@ func (u *upkeep) plan(p *status.View, now env.Boot) ([]fsm.Command, []erasure.Or
 		}
 		u.expire(&out, v, last.since, now)
 		u.sync(&out, p, v, pins, last.pauses[v.Config.UUID], now)
-		if due := evictions(p, v, pins); len(due) > 0 && unknown == nil && !backingUp[v.Config.UUID] {
+		if due := evictions(&p.NodeInput, v, pins); len(due) > 0 && unknown == nil && !backingUp[v.Config.UUID] {
 			out.removals = append(out.removals, due[0])
 		}
 	}
@@ -96,7 +96,7 @@ func (u *upkeep) expire(out *work, v *storage.Volume, since map[phase]env.Boot, 
 }
 
 // sync takes and removes the snapshots that replicas need to copy older ones.
-func (u *upkeep) sync(out *work, p *status.View, v *storage.Volume, pins storage.Pins, pause syncPause, now env.Boot) {
+func (u *upkeep) sync(out *work, p *status.SnapshotInput, v *storage.Volume, pins storage.Pins, pause syncPause, now env.Boot) {
 	take, keep := v.NeedsSyncSnapshot(pins)
 	for i := range v.Snapshots {
 		s := &v.Snapshots[i]
@@ -106,7 +106,7 @@ func (u *upkeep) sync(out *work, p *status.View, v *storage.Volume, pins storage
 			out.removals = append(out.removals, erasure.Snapshot(erasure.Temporary, v, s, "no replica needs it any longer"))
 		}
 	}
-	if take && now >= pause.until && !v.Withheld() && v.CreatingSnapshot() == nil && Served(p, v) {
+	if take && now >= pause.until && !v.Withheld() && v.CreatingSnapshot() == nil && Served(&p.NodeInput, v) {
 		pause.until = now.Add(retry.Delay(firstSyncPause, lastSyncPause, pause.attempts))
 		pause.attempts++
 		out.commands = append(out.commands, storage.SnapshotCreate{Request: uuid.NewString(), Volumes: []string{v.Config.UUID},
@@ -126,7 +126,7 @@ func (m manager) maintain(ctx context.Context, u *upkeep) {
 	if p.Stale {
 		return
 	}
-	commands, removals := u.plan(&p, m.Clock.Now())
+	commands, removals := u.plan(p.SnapshotInput(), m.Clock.Now())
 	for _, o := range removals {
 		if _, err := m.Erase(ctx, o); err != nil && ctx.Err() == nil && !errors.Is(err, fsm.ErrConflict) && !erasure.IsWithheld(err) {
 			m.Log.Warn("cannot remove a snapshot", zap.Error(err))

@@ -51,7 +51,7 @@ func newWorld() *world {
 
 // nextEviction returns the command that the quota commits next, or the zero value.
 func (w *world) nextEviction() (c storage.SnapshotRemove) {
-	if all := erasuretest.Commands(nil, evictions(&w.View, w.v, w.Storage.Pins())); len(all) > 0 {
+	if all := erasuretest.Commands(nil, evictions(&w.NodeInput, w.v, w.Storage.Pins())); len(all) > 0 {
 		c, _ = all[0].(storage.SnapshotRemove)
 	}
 	return c
@@ -134,7 +134,7 @@ func TestBackupSuspendsTheQuota(t *testing.T) {
 	w := newWorld()
 	w.use(2000)
 	for volume, want := range map[string]int{"u": 0, "other": 1} {
-		if got := erasuretest.Commands(newUpkeep(map[string]bool{volume: true}).plan(&w.View, 0)); len(got) != want {
+		if got := erasuretest.Commands(newUpkeep(map[string]bool{volume: true}).plan(w.SnapshotInput(), 0)); len(got) != want {
 			t.Errorf("during a backup of %s: planned %+v", volume, got)
 		}
 	}
@@ -145,7 +145,7 @@ func TestUnfinishedSnapshotsExpire(t *testing.T) {
 	expect := func(after time.Duration, want ...fsm.Command) {
 		t.Helper()
 		now = now.Add(after)
-		if got := erasuretest.Commands(u.plan(&w.View, now)); !reflect.DeepEqual(got, want) {
+		if got := erasuretest.Commands(u.plan(w.SnapshotInput(), now)); !reflect.DeepEqual(got, want) {
 			t.Fatalf("planned %+v, want %+v", got, want)
 		}
 	}
@@ -162,7 +162,7 @@ func TestUselessSyncSnapshotsBecomeRare(t *testing.T) {
 	w, u, taken := newWorld(), newUpkeep(nil), 0
 	w.v.Snapshots[3].Nodes = []string{"n1"}
 	for now := env.Boot(0); now < env.Boot(time.Hour); now = now.Add(time.Second) {
-		taken += len(erasuretest.Commands(u.plan(&w.View, now)))
+		taken += len(erasuretest.Commands(u.plan(w.SnapshotInput(), now)))
 	}
 	if taken < 12 || taken > 20 {
 		t.Fatalf("%d sync snapshots in an hour", taken)
@@ -234,7 +234,7 @@ func TestRollbackObstacles(t *testing.T) {
 		w := newWorld()
 		c.change(w)
 		var got []api.Reason
-		for _, o := range planRollback(&w.View, api.Principal{}, w.v, w.v.Snapshot(2), users{recorded: c.uses}).Obstacles {
+		for _, o := range planRollback(&w.NodeInput, api.Principal{}, w.v, w.v.Snapshot(2), users{recorded: c.uses}).Obstacles {
 			got = append(got, o.Reason)
 		}
 		if !slices.Equal(got, c.want) {
@@ -246,14 +246,14 @@ func TestRollbackObstacles(t *testing.T) {
 func TestRemovingAnUndoSnapshotEvictsNoOther(t *testing.T) {
 	w := newWorld()
 	w.rolledBack(time.Hour)
-	if checkRemoval(&w.View, w.v, &w.v.Snapshots[3]) == nil {
+	if checkRemoval(&w.NodeInput, w.v, &w.v.Snapshots[3]) == nil {
 		t.Error("the older snapshots would exceed the quota")
 	}
-	if err := checkRemoval(&w.View, w.v, &w.v.Snapshots[0]); err != nil {
+	if err := checkRemoval(&w.NodeInput, w.v, &w.v.Snapshots[0]); err != nil {
 		t.Error(err)
 	}
 	w.v.SnapshotQuota = 6000
-	if err := checkRemoval(&w.View, w.v, &w.v.Snapshots[3]); err != nil {
+	if err := checkRemoval(&w.NodeInput, w.v, &w.v.Snapshots[3]); err != nil {
 		t.Error(err)
 	}
 }
@@ -265,7 +265,7 @@ func TestRollbackOfAnIncompleteGroup(t *testing.T) {
 	other := w.v.Clone()
 	w.Storage.Volumes["log"] = &other
 	obstacles := func() int {
-		return len(planRollback(&w.View, api.Principal{Role: api.RoleAdmin}, w.v, s, users{}).Obstacles)
+		return len(planRollback(&w.NodeInput, api.Principal{Role: api.RoleAdmin}, w.v, s, users{}).Obstacles)
 	}
 	before := obstacles()
 	other.Snapshots[0].State = storage.SnapshotLost

@@ -63,7 +63,7 @@ func (l *Logins) checkClosing(ctx context.Context, iqn string) error {
 			return err
 		}
 	}
-	return refuseClosing(&p, l.Format(), iqn)
+	return refuseClosing(&p.LeaseInput, l.Format(), iqn)
 }
 
 // ReplaceACL replaces the whole ACL of a target, unless that would close a session. next is the advice of
@@ -94,7 +94,7 @@ func (l *Logins) ReplaceACL(ctx context.Context, iqn string, acl storage.ACL, ne
 }
 
 // refuseClosing returns an error if a node or a worker would ignore that the ACL of a target is closed.
-func refuseClosing(p *status.View, format uint32, iqn string) error {
+func refuseClosing(p *status.LeaseInput, format uint32, iqn string) error {
 	if format < clusterformat.ClosedACLs {
 		return cannotClose(iqn, "clusteradm upgrade run", "the cluster does not use format 5 yet")
 	}

@@ -29,7 +29,7 @@ func TestAClosedACLNeedsItsFormatAndNewWorkers(t *testing.T) {
 	} {
 		var l lease.Seen
 		l.Reports.Add(status.OldWorkersFeature, status.OldWorkersReport{OldWorkers: []string{c.old}})
-		err := refuseClosing(&status.View{Leases: map[string]lease.Seen{"n1": {}, "n2": l}}, c.format, "t")
+		err := refuseClosing(&status.LeaseInput{Leases: map[string]lease.Seen{"n1": {}, "n2": l}}, c.format, "t")
 		if (err != nil) != c.refused || err != nil && api.AsError(err).Code != api.CodeRefused {
 			t.Errorf("%+v: %v", c, err)
 		}

@@ -75,7 +75,7 @@ func (q addressCheck) run(ctx context.Context) addressProbe {
 
 // checkAddress returns an error if an address is in use, or if no storage node could take it. The
 // warning names the nodes that could not.
-func (ex *exports) checkAddress(ctx context.Context, view *status.View, ip string) (warning string, err error) {
+func (ex *exports) checkAddress(ctx context.Context, view *status.NodeInput, ip string) (warning string, err error) {
 	if view.Storage.Addresses[ip] != nil || floatingPortals(view.Members)[ip] {
 		return "", nil // targets may share an address
 	}

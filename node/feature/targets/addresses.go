@@ -81,7 +81,7 @@ func (ex *exports) prepareAddresses(ctx context.Context, iqn string, texts []str
 	}
 
 	view := ex.View(ctx)
-	err := placement.RefuseAddresses(&view, iqn, ips)
+	err := placement.RefuseAddresses(&view.ReplicaInput, iqn, ips)
 	if err == nil {
 		err = change.keepRegistrations(&view)
 	}
@@ -89,7 +89,7 @@ func (ex *exports) prepareAddresses(ctx context.Context, iqn string, texts []str
 		return nil, err
 	}
 	for _, c := range change.binds {
-		warning, err := ex.checkAddress(ctx, &view, c.Address)
+		warning, err := ex.checkAddress(ctx, &view.NodeInput, c.Address)
 		if err != nil {
 			return nil, err
 		}
@@ -105,7 +105,7 @@ func (change *addressChange) has(ip string) bool {
 
 // hostsAt returns the initiators that are logged in to a target at a floating address. While no node has the address, it
 // returns those that have used a floating address of the target, because they may be waiting for it.
-func hostsAt(p *status.View, iqn, ip string) (hosts []string) {
+func hostsAt(p *status.ReplicaInput, iqn, ip string) (hosts []string) {
 	for _, s := range p.LiveSessions() {
 		if s.Target == iqn && localnode.WithoutPort(s.Local) == ip {
 			hosts = append(hosts, s.Initiator)
@@ -123,7 +123,7 @@ func hostsAt(p *status.View, iqn, ip string) (hosts []string) {
 }
 
 // refuseStranding returns an error if the change removes an address at which a host uses the target.
-func (change *addressChange) refuseStranding(p *status.View) error {
+func (change *addressChange) refuseStranding(p *status.ReplicaInput) error {
 	current := p.Storage.AddressesOf(change.iqn)
 	for _, ip := range current {
 		hosts := hostsAt(p, change.iqn, ip)

@@ -147,7 +147,7 @@ func TestReplacedPortalKeepsTheRegistrationsAtNodePorts(t *testing.T) {
 func TestAnAddressInUseStays(t *testing.T) {
 	t.Parallel()
 	const used, idle, fresh = "192.0.2.50", "192.0.2.51", "192.0.2.52"
-	view := &status.View{
+	view := &status.ReplicaInput{
 		Storage: &storage.State{Addresses: map[string]*storage.Address{used: {Targets: []string{"t", "u"}}, idle: {Targets: []string{"t"}}}},
 		Leases: map[string]lease.Seen{"n1": {Left: time.Second,
 			Renewal: lease.Renewal{Sessions: []api.Session{{Target: "t", Initiator: "iqn.guest", Local: used + ":3260"}}}}}}

@@ -87,5 +87,5 @@ func servesTarget(s *storage.State, node string, t *storage.Target) bool {
 func mayBind(s *storage.State, leases map[string]lease.Seen, c *storage.AddressBind) bool {
 	a := s.Addresses[c.Address]
 	return a != nil && a.Portal && !a.Binds(c.Target) && s.Targets[c.Target] != nil &&
-		placement.RefuseAddresses(&status.View{Storage: s, Leases: leases}, c.Target, append(s.AddressesOf(c.Target), c.Address)) == nil
+		placement.RefuseAddresses(status.NewReplicaInput(leases, s), c.Target, append(s.AddressesOf(c.Target), c.Address)) == nil
 }

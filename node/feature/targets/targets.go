@@ -112,7 +112,7 @@ func (ex *exports) targetSet(ctx context.Context, _ api.Principal, req api.OfTar
 		change, err = ex.prepareAddresses(ctx, iqn, *q.Addresses)
 		if err == nil && !q.Force {
 			view := ex.View(ctx)
-			err = change.refuseStranding(&view)
+			err = change.refuseStranding(&view.ReplicaInput)
 		}
 		if err != nil {
 			return api.Target{}, err

@@ -13,8 +13,7 @@ import (
 // recordDifferences commits the differences between replicas that the primaries report.
 func (m *Verifier) recordDifferences(ctx context.Context) {
 	_, err := policy.Differences.Update(ctx, m.Host, func(all *map[string]status.Difference) error {
-		p := m.catalog.ReplicaView()
-		p.Differences = *all
+		p := status.NewVerificationInput(m.catalog.ReplicaInput(), *all)
 		next := map[string]status.Difference{}
 		for id, v := range p.Storage.Volumes {
 			if d := status.DifferenceOf(p, v); !d.Time.IsZero() {

@@ -33,7 +33,7 @@ var dueVerifications = setting.Key[map[string]dueVerification]{Name: "volumes.ve
 // VerifyAll queues a comparison of the replicas of every replicated volume, and returns their number.
 func (m *Verifier) VerifyAll(ctx context.Context, reason string) (int, error) {
 	var ids []string
-	for id, v := range m.catalog.ReplicaView().Storage.Volumes {
+	for id, v := range m.catalog.ReplicaInput().Storage.Volumes {
 		if len(v.Config.Members()) > 1 {
 			ids = append(ids, id)
 		}
@@ -59,7 +59,7 @@ func (m *Verifier) queueVerifications(ctx context.Context, ids []string, reason 
 
 // progress reports whether the comparison for d is running, and whether nothing is left to compare. The
 // volume is nil if it was deleted.
-func (d dueVerification) progress(p *status.View, v *storage.Volume) (running, done bool) {
+func (d dueVerification) progress(p *status.LeaseInput, v *storage.Volume) (running, done bool) {
 	if v == nil || len(v.Config.Members()) < 2 {
 		return false, true
 	}
@@ -74,7 +74,7 @@ func (d dueVerification) progress(p *status.View, v *storage.Volume) (running, d
 }
 
 // readyToVerify reports whether a comparison would cover every replica in its final state.
-func readyToVerify(p *status.View, v *storage.Volume) bool {
+func readyToVerify(p *status.LeaseInput, v *storage.Volume) bool {
 	return len(v.Config.Others) == 0 && !slices.ContainsFunc(v.Config.ISR, func(node string) bool {
 		l := p.Leases[node]
 		r := l.Report(v.Config.UUID)
@@ -89,10 +89,10 @@ func (m *Verifier) runDueVerifications(ctx context.Context) {
 	if due, _ := dueVerifications.Get(m.Host); len(due) == 0 {
 		return
 	}
-	p, busy := m.catalog.ReplicaView(), false
+	p, busy := m.catalog.ReplicaInput(), false
 	due, err := dueVerifications.Update(ctx, m.Host, func(all *map[string]dueVerification) error {
 		maps.DeleteFunc(*all, func(id string, d dueVerification) bool {
-			running, done := d.progress(p, p.Storage.Volumes[id])
+			running, done := d.progress(&p.LeaseInput, p.Storage.Volumes[id])
 			busy = busy || running
 			return done
 		})
@@ -103,7 +103,7 @@ func (m *Verifier) runDueVerifications(ctx context.Context) {
 	}
 	for _, id := range slices.Sorted(maps.Keys(due)) {
 		v := p.Storage.Volumes[id]
-		if !readyToVerify(p, v) {
+		if !readyToVerify(&p.LeaseInput, v) {
 			continue
 		}
 		// A refusal is expected while another comparison is running.
@@ -137,7 +137,7 @@ func (m *Verifier) noteComparison(ctx context.Context, v *storage.Volume, s *api
 		switch d, queued := (*all)[id]; {
 		case stopped && d.Automatic && d.Began.Equal(s.Began):
 			delete(*all, id)
-		case queued && !stopped && readyToVerify(m.catalog.ReplicaView(), v):
+		case queued && !stopped && readyToVerify(&m.catalog.ReplicaInput().LeaseInput, v):
 			(*all)[id] = dueVerification{Reason: d.Reason, Began: s.Began, Epoch: v.Config.Epoch, Automatic: automatic}
 		}
 		return nil

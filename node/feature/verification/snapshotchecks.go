@@ -36,7 +36,7 @@ func (m *Verifier) snapshotCheckCounts(ctx context.Context, v *storage.Volume, l
 // comparison.
 func (m *Verifier) awaitSnapshotChecks(ctx context.Context, v *storage.Volume, before map[string]uint64, losers []string) error {
 	outdated := func(node string) bool {
-		r := (&status.View{Leases: m.Table.Leases()}).SnapshotReport(v, node)
+		r := status.NewLeaseInput(m.Table.Leases()).SnapshotReport(v, node)
 		if slices.Contains(losers, node) {
 			return r.Differs()
 		}

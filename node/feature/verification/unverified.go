@@ -29,7 +29,7 @@ type unverifiedByNode map[string]integrity.Unverified
 var unverifiedBlocks = setting.Key[map[string]unverifiedByNode]{Name: policy.UnverifiedSetting}
 
 // reportedUnverified returns what the nodes with a lease currently report for a volume.
-func reportedUnverified(p *status.View, v *storage.Volume) unverifiedByNode {
+func reportedUnverified(p *status.LeaseInput, v *storage.Volume) unverifiedByNode {
 	var out unverifiedByNode
 	if !v.Integrity {
 		return nil
@@ -68,10 +68,10 @@ func (u unverifiedByNode) keeper() string {
 // volume whose blocks were accepted without a comparison of its replicas.
 func (m *Verifier) recordUnverified(ctx context.Context) {
 	_, err := unverifiedBlocks.Update(ctx, m.Host, func(all *map[string]unverifiedByNode) error {
-		p, next := m.catalog.ReplicaView(), map[string]unverifiedByNode{}
+		p, next := m.catalog.ReplicaInput(), map[string]unverifiedByNode{}
 		var uncompared []string
 		for id, v := range p.Storage.Volumes {
-			reported := reportedUnverified(p, v)
+			reported := reportedUnverified(&p.LeaseInput, v)
 			for node, u := range reported {
 				if u.Uncompared && u.Blocks != (*all)[id][node].Blocks {
 					uncompared = append(uncompared, id)
@@ -95,7 +95,7 @@ func (m *Verifier) recordUnverified(ctx context.Context) {
 func (m *Verifier) unverifiedProblems(p status.View) (out []api.Problem) {
 	recorded, _ := unverifiedBlocks.Get(m.Host) // recordUnverified logs a setting that cannot be decoded
 	for id, v := range p.Storage.Volumes {
-		if u := recorded[id].with(reportedUnverified(&p, v)); len(u) > 0 {
+		if u := recorded[id].with(reportedUnverified(&p.LeaseInput, v)); len(u) > 0 {
 			x := unverifiedProblem(v.Name, u)
 			if node := u.keeper(); node != "" && !slices.Contains(v.Config.Members(), node) {
 				x.Action = "check the filesystem or database on the volume, and accept the current blocks; the kept ones have left " +
@@ -146,7 +146,7 @@ func (m *Verifier) acceptUnverified(ctx context.Context, who api.Principal, v *s
 	}
 	id := v.Config.UUID
 	recorded, _ := unverifiedBlocks.Get(m.Host) // Update reports the error
-	reported := reportedUnverified(m.catalog.ReplicaView(), v)
+	reported := reportedUnverified(&m.catalog.ReplicaInput().LeaseInput, v)
 	all := recorded[id].with(reported)
 	if all.keeper() != "" {
 		if err := who.Require(api.RoleAdmin, "discard a version of the blocks of volume "+v.Name); err != nil {

@@ -91,14 +91,14 @@ func (b *Backups) restoreInPlace(ctx context.Context, who api.Principal,
 		return doc, nil
 	}
 	p := inPlace{job: j, entry: e, request: q, replicas: q.Replicas, nodes: q.Nodes}
-	if err := p.findOriginal(b.View(ctx)); err != nil {
+	if err := p.findOriginal(b.View(ctx).RelocationInput); err != nil {
 		return api.BackupJob{}, err
 	}
 	return b.startInPlace(ctx, who, &p)
 }
 
 // findOriginal fills in the volume to replace, or else what the backup records about it.
-func (p *inPlace) findOriginal(view status.View) (err error) {
+func (p *inPlace) findOriginal(view status.RelocationInput) (err error) {
 	s, j, recorded := view.Storage, p.job, p.entry.Volume
 	v := s.FindVolume(j.Volume)
 	if v != nil {
@@ -157,7 +157,7 @@ func isRelated(s *storage.State, recorded repo.Volume, v *storage.Volume) bool {
 }
 
 // placeLike gives the new volume the nodes of v if they can take it, because the hosts have paths to them.
-func (p *inPlace) placeLike(view status.View, v *storage.Volume) {
+func (p *inPlace) placeLike(view status.RelocationInput, v *storage.Volume) {
 	q, nodes := &p.request, v.Config.Members()
 	if q.Replicas != 0 || len(q.Nodes) > 0 {
 		return

@@ -82,7 +82,7 @@ func TestReviewFindsTheNewestData(t *testing.T) {
 func TestDoubtOutlivesItsReport(t *testing.T) {
 	v := &storage.Volume{}
 	v.Config.UUID, v.Config.Lineage, v.Config.ISR = "v", "first", []string{"n1", "n2"}
-	p := &status.View{Storage: &storage.State{Volumes: map[string]*storage.Volume{"v": v}}}
+	p := &status.VerificationInput{Storage: &storage.State{Volumes: map[string]*storage.Volume{"v": v}}}
 	j := jobOf(api.TaskBackup, "r", "v")
 	j.Snapshot, j.Tracking.Lineage = 1, "first"
 	s := state{Jobs: []*job{j}}
@@ -124,7 +124,7 @@ func TestChainEndsWhenASourceIsGone(t *testing.T) {
 		first := sourcesOf(v, &storage.Snapshot{ID: 1, Nodes: v.Config.ISR}, nil)
 		x.Tracking.Sources = sourcesOf(v, &storage.Snapshot{ID: 2, Nodes: v.Config.ISR[:2]}, first)
 		v.Config.ISR, v.Snapshots = c.members, []storage.Snapshot{{ID: 2, State: storage.SnapshotReady, Nodes: c.holders}}
-		p := &status.View{Storage: &storage.State{Volumes: map[string]*storage.Volume{v.Config.UUID: v}}}
+		p := &status.VerificationInput{Storage: &storage.State{Volumes: map[string]*storage.Volume{v.Config.UUID: v}}}
 		if why := x.distrust(p, v); (why != "") != c.full {
 			t.Errorf("%s: the backup is full because %q", name, why)
 		}

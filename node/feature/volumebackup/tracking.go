@@ -54,7 +54,7 @@ func sourcesOf(v *storage.Volume, snapshot *storage.Snapshot, parent map[string]
 
 // doubt returns why the chain may differ from its last snapshot, or "". No verification can find the damage of a
 // replica that is gone.
-func (t *tracking) doubt(p *status.View, v *storage.Volume, snapshot uint64) string {
+func (t *tracking) doubt(p *status.VerificationInput, v *storage.Volume, snapshot uint64) string {
 	why := cmp.Or(t.Doubt, reportedDoubt(p, v, snapshot))
 	for _, node := range slices.Sorted(maps.Keys(t.Sources)) {
 		if s := v.Snapshot(t.Sources[node]); !slices.Contains(v.Config.Members(), node) || s.Usable() && !s.On(node) {
@@ -66,7 +66,7 @@ func (t *tracking) doubt(p *status.View, v *storage.Volume, snapshot uint64) str
 
 // reportedDoubt returns why a backup of a snapshot may differ from that snapshot, or "". A backup reads
 // from any replica, so the report of each replica counts.
-func reportedDoubt(p *status.View, v *storage.Volume, snapshot uint64) string {
+func reportedDoubt(p *status.VerificationInput, v *storage.Volume, snapshot uint64) string {
 	for _, node := range v.Config.Members() {
 		switch c := reportedCopy(p, v, node, snapshot); {
 		case c == nil:
@@ -83,7 +83,7 @@ func reportedDoubt(p *status.View, v *storage.Volume, snapshot uint64) string {
 }
 
 // reportedCopy returns what the replica on node reports about a snapshot, or nil.
-func reportedCopy(p *status.View, v *storage.Volume, node string, snapshot uint64) *ipc.SnapshotCopy {
+func reportedCopy(p *status.VerificationInput, v *storage.Volume, node string, snapshot uint64) *ipc.SnapshotCopy {
 	list := p.SnapshotReport(v, node).List
 	if i := slices.IndexFunc(list, func(c ipc.SnapshotCopy) bool { return c.ID == snapshot }); i >= 0 {
 		return &list[i]
@@ -92,7 +92,7 @@ func reportedCopy(p *status.View, v *storage.Volume, node string, snapshot uint6
 }
 
 // distrust returns why the next backup must not build on the base of the series, or "".
-func (x *series) distrust(p *status.View, v *storage.Volume) string {
+func (x *series) distrust(p *status.VerificationInput, v *storage.Volume) string {
 	if t := x.Tracking; t.Lineage != "" && t.Lineage != v.Config.Lineage {
 		return "a forced promotion, a forced quorum or a restore of the cluster has happened"
 	}
@@ -107,7 +107,7 @@ func silentReplica(p *status.View, v *storage.Volume, older, newer uint64) strin
 		return ""
 	}
 	for _, node := range v.Config.ISR {
-		if a.On(node) && b.On(node) && reportedCopy(p, v, node, newer) == nil {
+		if a.On(node) && b.On(node) && reportedCopy(p.VerificationInput(), v, node, newer) == nil {
 			return node
 		}
 	}
@@ -124,7 +124,7 @@ func (r *runner) checkTracking(ctx context.Context, snapshot uint64) (string, er
 			return "", err
 		}
 		silent := silentReplica(&p, v, x.Base.Snapshot, snapshot)
-		if why := x.distrust(&p, v); why != "" || silent == "" {
+		if why := x.distrust(p.VerificationInput(), v); why != "" || silent == "" {
 			return why, nil
 		}
 		if r.Clock.Now() >= end {
@@ -138,7 +138,7 @@ func (r *runner) checkTracking(ctx context.Context, snapshot uint64) (string, er
 
 // noteDoubts stores the doubts that the replicas report about the bases and about the running backups.
 // It reports whether there is a new doubt, and changes s only if store is set.
-func (s *state) noteDoubts(p *status.View, store bool) (found bool) {
+func (s *state) noteDoubts(p *status.VerificationInput, store bool) (found bool) {
 	note := func(t *tracking, volume string, snapshot uint64) {
 		if v := p.Storage.Volumes[volume]; v != nil && snapshot != 0 && t.Doubt == "" {
 			why := t.doubt(p, v, snapshot)
@@ -166,11 +166,11 @@ func (b *Backups) recordDoubts(ctx context.Context) {
 		return
 	}
 	p := b.View(ctx)
-	if !s.noteDoubts(&p, false) {
+	if !s.noteDoubts(p.VerificationInput(), false) {
 		return
 	}
 	err := b.update(ctx, func(s *state) error {
-		s.noteDoubts(&p, true)
+		s.noteDoubts(p.VerificationInput(), true)
 		return nil
 	})
 	if err != nil && ctx.Err() == nil {

@@ -112,9 +112,9 @@ func (m *Recovery) withoutReplica() (out []string) {
 	if m.Life() == 0 {
 		return nil
 	}
-	p := status.View{Leases: m.Table.Leases()}
+	leases := m.Table.Leases()
 	m.Cluster().Read(func(v machines.View) {
-		p.Storage = v.Storage.Shared()
+		p := status.NewReplicaInput(leases, v.Storage.Shared())
 		for _, l := range p.Leases {
 			for i := range l.Volumes {
 				x := p.Storage.Volumes[l.Volumes[i].UUID]
@@ -179,7 +179,7 @@ func (m *Recovery) promoteNewest(ctx context.Context, v *storage.Volume, found r
 // withUnlistedReplica returns the UUIDs of the volumes that no replica can serve, and of which a node reports a
 // replica that the record does not list.
 func (m *Recovery) withUnlistedReplica() (out []string) {
-	p := m.catalog.ReplicaView()
+	p := m.catalog.ReplicaInput()
 	for _, l := range p.Leases {
 		for _, id := range status.SetAsideReportOf(l).Unlisted {
 			if v := p.Storage.Volumes[id]; v != nil && len(p.Assess(v).States().Dead) == len(v.Config.ISR) {

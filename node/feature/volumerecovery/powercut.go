@@ -19,7 +19,7 @@ const returnTime = 3 * time.Second
 // continueAfterPowerCut is a leader task. It lets the replicas that have returned from a power cut continue without
 // those whose nodes have stayed off (SAFETY §1.20).
 func (m *Recovery) continueAfterPowerCut(ctx context.Context) {
-	p, now, waiting := m.catalog.ReplicaView(), m.Clock.Now(), map[string]env.Boot{}
+	p, now, waiting := m.catalog.ReplicaInput(), m.Clock.Now(), map[string]env.Boot{}
 	defer func() { m.waitingSince = waiting }()
 	for id, v := range p.Storage.Volumes {
 		if v.State != storage.Ready || len(v.Config.ISR) < 2 {

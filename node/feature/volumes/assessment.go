@@ -14,13 +14,13 @@ import (
 // ReportTimeout is how long a request waits for the replicas of an unserved volume to report their state.
 const ReportTimeout = 5 * time.Second
 
-// ReplicaView returns a view that has only the leases and the storage state.
-func (m *Catalog) ReplicaView() *status.View {
-	return &status.View{Leases: m.Table.Leases(), Storage: m.Storage()}
+// ReplicaInput returns the current input of the decisions about replicas.
+func (m *Catalog) ReplicaInput() *status.ReplicaInput {
+	return status.NewReplicaInput(m.Table.Leases(), m.Storage())
 }
 
 // Assess returns the assessment of the replicas of v, according to their latest reports.
-func (m *Catalog) Assess(v *storage.Volume) recovery.Assessment { return m.ReplicaView().Assess(v) }
+func (m *Catalog) Assess(v *storage.Volume) recovery.Assessment { return m.ReplicaInput().Assess(v) }
 
 // refuseStuck refuses a handover or a replica removal if the volume is not served because its
 // in-sync replicas are waiting for each other or for unavailable replicas. The error explains how
@@ -30,7 +30,7 @@ func (m *Catalog) refuseStuck(ctx context.Context, v *storage.Volume) error {
 		return nil
 	}
 	p := m.View(ctx)
-	act, cmd := status.SuspendedAdvice(&p, v)
+	act, cmd := status.SuspendedAdvice(&p.ReplicaInput, v)
 	if act == "" {
 		return nil // a node has become able to take over
 	}

@@ -41,7 +41,7 @@ func (m *Lister) capacity(ctx context.Context, who api.Principal, req api.Capaci
 		}
 		out.Provisioned = p.Storage.UsageOf(out.Tenant).Bytes
 		if out.Quota > 0 {
-			left := allowance.Available(&p, out.Tenant, out.Quota)
+			left := allowance.Available(&p.NodeInput, out.Tenant, out.Quota)
 			out.QuotaLeft, out.Largest = &left, min(out.Largest, left)
 		}
 	}

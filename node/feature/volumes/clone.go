@@ -72,7 +72,7 @@ func (m *Creator) openSource(ctx context.Context, c *creation) (release func(), 
 	}
 	// If the snapshot is gone, the state machine refuses the clone.
 	if s := m.Storage().SnapshotOf(&c.source.Origin); s != nil {
-		if c.near = status.OnlineHolders(&p, c.source.Volume, s); len(c.near) == 0 {
+		if c.near = status.OnlineHolders(&p.LeaseInput, c.source.Volume, s); len(c.near) == 0 {
 			release()
 			return nil, api.Errorf(api.CodeRefused, "clusteradm node list",
 				"create volume %s: none of the nodes that have the snapshot is online", c.Name).WithReason(api.ReasonNoNodes)
@@ -236,7 +236,7 @@ func (m *Catalog) awaitSources(ctx context.Context, v *storage.Volume) {
 	ctx, cancel := context.WithTimeout(ctx, m.Config.Times().TTL)
 	defer cancel()
 	m.AwaitVolume(ctx, v.Config.UUID, func(*storage.Volume) bool {
-		p := m.ReplicaView()
+		p := m.ReplicaInput()
 		isExpected := func(node string) bool {
 			record, _ := m.Record(node)
 			return record.Active() && !p.Leases[node].Renewed

@@ -39,7 +39,7 @@ func (m *Creator) place(ctx context.Context, c *creation) (storage.NewVolume, er
 		LV: c.lv, Owner: c.Tenant, Labels: c.labels, Absent: absent, Encrypted: c.Encrypted, Source: c.source, Reserved: c.Reserved,
 		Config: replica.Config{UUID: id.String(), Size: c.Size, BlockSize: c.BlockSize, Epoch: 1, Primary: nodes[0],
 			ISR: nodes, Lineage: uuid.NewString(), MinInSync: storage.StoredMinInSync(c.MinInSync)}}
-	return nv, placement.RefuseLUN(m.catalog.ReplicaView(), c.target, &storage.Volume{Name: nv.Name, LV: nv.LV, Config: nv.Config})
+	return nv, placement.RefuseLUN(m.catalog.ReplicaInput(), c.target, &storage.Volume{Name: nv.Name, LV: nv.LV, Config: nv.Config})
 }
 
 // chooseNodes returns the nodes that create a replica now, the primary first, and the nodes that get

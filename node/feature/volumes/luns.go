@@ -60,7 +60,7 @@ func (m *Creator) CreateLUN(ctx context.Context, who api.Principal, q api.LUNCre
 	}
 	l, err := existingLUN(m.Storage(), iqn, &v, q)
 	if l == nil && err == nil {
-		err = placement.RefuseLUN(m.catalog.ReplicaView(), iqn, &v)
+		err = placement.RefuseLUN(m.catalog.ReplicaInput(), iqn, &v)
 	}
 	if l == nil && err == nil {
 		c := storage.LunCreate{Request: q.RequestID, Target: iqn, Number: q.LUN, Volume: v.Config.UUID, ReadOnly: q.ReadOnly}

@@ -71,7 +71,7 @@ func (m *Replicas) eraseDispensable(ctx context.Context, v *storage.Volume, node
 
 func (m *Replicas) neededError(v *storage.Volume, node string) error {
 	next := advice.Run("volume status %s", v.Name)
-	if status.HasLastSourceData(m.catalog.ReplicaView(), v, node) {
+	if status.HasLastSourceData(m.catalog.ReplicaInput(), v, node) {
 		return api.Errorf(api.CodeRefused, "clusteradm status", "cannot remove the replica: the source of clone %s is not available, "+
 			"and only the replica on %s has finished copying it. Bring the source back online, "+
 			"or move the replica with %s; if %[2]s is permanently lost, run %[4]s",
@@ -88,7 +88,7 @@ func (m *Replicas) neededError(v *storage.Volume, node string) error {
 
 // isDispensable reports whether the replica on node may be removed.
 func (m *Replicas) isDispensable(v *storage.Volume, node string) bool {
-	p := m.catalog.ReplicaView()
+	p := m.catalog.ReplicaInput()
 	hasReplica := v.State == storage.Ready && slices.Contains(v.Config.Members(), node)
 	return p.Assess(v).MayRemove(node) && !(hasReplica && status.HasLastSourceData(p, v, node))
 }

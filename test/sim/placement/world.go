@@ -182,8 +182,8 @@ func (w *world) leased(n *node) bool {
 }
 
 // view returns what the leader knows.
-func (w *world) view() (*status.View, []placement.StorageNode) {
-	p := &status.View{Storage: w.machine.Shared(), Members: w.members, Leases: map[string]lease.Seen{}}
+func (w *world) view() (*status.NodeInput, []placement.StorageNode) {
+	p := status.NewNodeInput(map[string]lease.Seen{}, w.machine.Shared(), w.members)
 	spots := map[string]placement.StorageNode{}
 	for _, n := range w.nodes {
 		spots[n.name] = placement.StorageNode{Node: n.name, Online: w.leased(n) && w.now >= n.stopping}
