@@ -70,7 +70,7 @@ var (
 
 // clusterMetrics exports the health and the capacity of the cluster. A scrape reads only memory,
 // except that the leader confirms its leadership with one round of heartbeats.
-// docs/manual/monitoring.md lists the metrics.
+// docs/manual/metrics.md lists the metrics.
 type clusterMetrics struct {
 	member func() *member
 }

@@ -15,7 +15,7 @@ import (
 
 // storageMetrics exports the statistics of this node's storage worker. Each scrape queries the
 // worker, so a session or LUN that is gone does not appear in later scrapes.
-// docs/manual/monitoring.md lists all metrics and their cardinality, and a test checks that list.
+// docs/manual/metrics.md lists all metrics and their cardinality, and a test checks that list.
 type storageMetrics struct {
 	// ask queries the worker. The result has is false if this node does not have the storage role.
 	ask func(context.Context) (s api.NodeStats, has bool, err error)

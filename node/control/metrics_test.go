@@ -20,11 +20,11 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/latency"
 )
 
-// TestMetricsAreDocumented checks that docs/manual/monitoring.md lists exactly the metrics in the
+// TestMetricsAreDocumented checks that docs/manual/metrics.md lists exactly the metrics in the
 // source code.
 func TestMetricsAreDocumented(t *testing.T) {
 	t.Parallel()
-	doc, err := os.ReadFile("../../docs/manual/monitoring.md")
+	doc, err := os.ReadFile("../../docs/manual/metrics.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -60,12 +60,12 @@ func TestMetricsAreDocumented(t *testing.T) {
 	}
 	for n := range inSource {
 		if !documented[n] {
-			t.Errorf("%s is not in docs/manual/monitoring.md", n)
+			t.Errorf("%s is not in docs/manual/metrics.md", n)
 		}
 	}
 	for n := range documented {
 		if !inSource[n] {
-			t.Errorf("docs/manual/monitoring.md has %s, which nothing exports", n)
+			t.Errorf("docs/manual/metrics.md has %s, which nothing exports", n)
 		}
 	}
 }
@@ -151,13 +151,13 @@ func TestStorageMetrics(t *testing.T) {
 			func(l *dto.LabelPair) bool { return l.GetName() == "initiator" && l.GetValue() == "iqn.y:5" })
 	})
 	node := series("blockhouse_target_", all) + series("blockhouse_storage_", all)
-	doc, err := os.ReadFile("../../docs/manual/monitoring.md")
+	doc, err := os.ReadFile("../../docs/manual/metrics.md")
 	if err != nil {
 		t.Fatal(err)
 	}
 	if want := fmt.Sprintf("**Cardinality**: %d series for a LUN, %d for a session, %d for the node", lun, sess,
 		node); !strings.Contains(string(doc), want) {
-		t.Errorf("docs/manual/monitoring.md lacks %q", want)
+		t.Errorf("docs/manual/metrics.md lacks %q", want)
 	}
 	for _, m := range fs["blockhouse_lun_latency_seconds"].GetMetric() {
 		if m.GetLabel()[1].GetValue() != "read" && m.GetLabel()[1].GetName() == "op" {

@@ -54,7 +54,7 @@ func (d *Daemon) serviceView() (out serviceView) {
 	return out
 }
 
-// serviceMetrics exports the state of the HA services. docs/manual/monitoring.md lists the metrics.
+// serviceMetrics exports the state of the HA services. docs/manual/metrics.md lists the metrics.
 type serviceMetrics struct {
 	view func() serviceView
 }

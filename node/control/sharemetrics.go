@@ -27,7 +27,7 @@ func (d *Daemon) servedShares() []api.Share {
 	return shares.Served(st, m.identity().Node)
 }
 
-// shareMetrics exports the usage of shares. docs/manual/monitoring.md lists the metrics.
+// shareMetrics exports the usage of shares. docs/manual/metrics.md lists the metrics.
 type shareMetrics struct {
 	served func() []api.Share
 }

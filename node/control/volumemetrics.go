@@ -8,7 +8,7 @@ import (
 )
 
 // replicaMetrics exports the storage worker's latest report on the volumes that have a replica on
-// this node. docs/manual/monitoring.md describes the metrics.
+// this node. docs/manual/metrics.md describes the metrics.
 type replicaMetrics struct {
 	member func() *member
 }

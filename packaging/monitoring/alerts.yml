@@ -1,4 +1,4 @@
-# Prometheus alert rules for Blockhouse. The manual's page monitoring.md describes them.
+# Prometheus alert rules for Blockhouse. The manual's page alerts.md describes them.
 #
 # Most rules follow the problems of "clusteradm status", so "clusteradm problem ack" silences them.
 # Only the leader exports these problems. The rules drop the label "instance" and look back one

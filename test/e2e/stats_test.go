@@ -142,13 +142,13 @@ func TestStatisticsAndEvents(t *testing.T) {
 			t.Errorf("/metrics of n3 lacks %s", want)
 		}
 	}
-	doc, err := os.ReadFile("../../docs/manual/monitoring.md")
+	doc, err := os.ReadFile("../../docs/manual/metrics.md")
 	if err != nil {
 		t.Fatal(err)
 	}
 	for _, f := range regexp.MustCompile(`(?m)^# TYPE (blockhouse_\w+) (\w+)`).FindAllStringSubmatch(m, -1) {
 		if !regexp.MustCompile("(?m)^\\| [^|]*`" + f[1] + "`[^|]* \\| " + f[2] + " \\|").Match(doc) {
-			t.Errorf("docs/manual/monitoring.md does not have %s as a %s", f[1], f[2])
+			t.Errorf("docs/manual/metrics.md does not have %s as a %s", f[1], f[2])
 		}
 	}
 

@@ -86,7 +86,7 @@ func TestRulesAreDocumented(t *testing.T) {
 	for _, m := range regexp.MustCompile(`(?m)^#+ (.*)$`).FindAllStringSubmatch(read(t, manual+"troubleshooting.md"), -1) {
 		anchors[strings.ReplaceAll(strings.ToLower(m[1]), " ", "-")] = true
 	}
-	page := read(t, manual+"monitoring.md")
+	page := read(t, manual+"alerts.md")
 	for _, r := range shippedRules(t) {
 		_, anchor, _ := strings.Cut(r.Annotations["runbook_url"], "/docs/manual/troubleshooting.md#")
 		if !anchors[anchor] {
@@ -94,7 +94,7 @@ func TestRulesAreDocumented(t *testing.T) {
 		}
 		row := "| `" + r.Alert + "` | " + r.Labels["severity"] + " | " + strings.TrimSuffix(r.For, "m") + " min |"
 		if !strings.Contains(page, row) {
-			t.Errorf("monitoring.md does not have the row %q", row)
+			t.Errorf("alerts.md does not have the row %q", row)
 		}
 		pending, err := time.ParseDuration(r.For)
 		if err != nil {
@@ -114,7 +114,7 @@ var lookBack = regexp.MustCompile(`\[(\d+[smh])\]`)
 // TestMetricsAreDocumented in node/control ties the manual's list of metrics to the source code.
 func TestQueriesUseWhatExists(t *testing.T) {
 	t.Parallel()
-	page := read(t, manual+"monitoring.md")
+	page := read(t, manual+"metrics.md")
 	for _, file := range []string{"alerts.yml", "dashboard.json"} {
 		for _, name := range regexp.MustCompile(`blockhouse_\w+`).FindAllString(read(t, shipped+file), -1) {
 			if !strings.Contains(page, "`"+strings.TrimSuffix(name, "_bucket")+"`") {

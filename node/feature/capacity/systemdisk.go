@@ -39,6 +39,6 @@ func systemDiskAdvice(p status.View) []api.Problem {
 	return []api.Problem{{Severity: api.HealthOK, Code: api.ProblemClusterReplicasOnSystemDisk, Kind: "cluster",
 		What:    "replicas go to the system disk of " + strings.Join(names, ", "),
 		Cause:   "no data disk is mounted at " + strings.Join(slices.Compact(paths), " or "),
-		Action:  `see "Add a data disk" in the manual's nodes.md, or acknowledge this advice if you intend it`,
+		Action:  `see "Add a data disk" in the manual's data-disks.md, or acknowledge this advice if you intend it`,
 		Command: "clusteradm node capacity"}}
 }
