@@ -77,6 +77,10 @@ func summarize(p status.View, s *api.Summary) {
 	}
 }
 
+// trimAdvice names the volumes whose trim cannot evict a snapshot (SAFETY §9.28). A trim copies the
+// discarded blocks into the volume's snapshots, so it would fill the disk further.
+const trimAdvice = "run fstrim only on volumes that have no snapshots and no snapshot quota, because a trim can evict snapshots"
+
 // problems reports the disks that are filling, and gives advice about overprovisioned nodes and
 // missing data disks. A disk that is already full has a problem of its own in package status.
 func problems(p status.View) (out []api.Problem) {
@@ -99,7 +103,7 @@ func problems(p status.View) (out []api.Problem) {
 			add(api.HealthDegraded, api.ProblemNodeVolumeDiskFilling,
 				"the filesystem for volumes on node "+n.Node+" is filling up",
 				fillLevel(u)+"; "+status.Bytes(n.Provisioned)+" are provisioned",
-				"grow the filesystem, run fstrim on the hosts, or move or delete volumes, "+untilClear(u))
+				"grow the filesystem, or move or delete volumes, "+untilClear(u)+"; "+trimAdvice)
 		}
 		if n.Provisioned > u.Size {
 			add(api.HealthOK, api.ProblemNodeOverprovisioned,

@@ -2,6 +2,7 @@ package capacity
 
 import (
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -72,6 +73,9 @@ func TestProblems(t *testing.T) {
 			got = append(got, x.Code)
 			if x.Name != "n1" || (x.Severity == api.HealthOK) != (x.Code == api.ProblemNodeOverprovisioned) {
 				t.Errorf("%s: %+v", name, x)
+			}
+			if strings.Contains(x.Action, "trim") && !strings.Contains(x.Action, "fstrim only on volumes that have no snapshots") {
+				t.Errorf("%s: the advice recommends a trim that can evict snapshots: %s", name, x.Action)
 			}
 		}
 		if !slices.Equal(got, c.want) {
