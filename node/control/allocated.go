@@ -45,7 +45,7 @@ func (a *allocations) addTo(reports []ipc.VolumeReport) []ipc.VolumeReport {
 }
 
 // measureReplicas measures the disk space of the local replicas. The workers report that of the snapshots.
-func (m *member) measureReplicas() {
-	volumes := m.base.Storage().Volumes
-	m.allocated.set(allocatedIn(m.d.cfg.VolumeDir(), func(id string) bool { return volumes[id] != nil }))
+func (s *spaceMonitor) measureReplicas() {
+	volumes := s.base.Storage().Volumes
+	s.allocated.set(allocatedIn(s.cfg.VolumeDir(), func(id string) bool { return volumes[id] != nil }))
 }

@@ -1,16 +1,19 @@
 package control
 
 import (
+	"context"
 	"crypto/x509"
 	"errors"
 	"fmt"
 	"net/http"
 	"strconv"
 
+	"github.com/prometheus/client_golang/prometheus"
 	"go.uber.org/zap"
 	"golang.org/x/sys/unix"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/connlimit"
 	"github.com/blockhouse-san/blockhouse/internal/mutation"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
@@ -18,14 +21,38 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/raftlog"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
 	"github.com/blockhouse-san/blockhouse/node/core/keyring"
+	"github.com/blockhouse-san/blockhouse/node/core/localnode"
+	"github.com/blockhouse-san/blockhouse/node/feature/access"
 	"github.com/blockhouse-san/blockhouse/node/feature/migration"
 	"github.com/blockhouse-san/blockhouse/node/feature/quorum"
 	"github.com/blockhouse-san/blockhouse/node/feature/users"
+	"github.com/blockhouse-san/blockhouse/node/ipc"
 )
 
 // Only members may act, and only under their own identity. authorizeRequest checks this for every
 // request on the node that receives it. A node that forwards a request uses its own identity, and
 // the request is checked again.
+
+// authorizer identifies the callers of the API, and decides which routes they may call.
+type authorizer struct {
+	base    localnode.Base
+	files   *pki.Files
+	access  *access.Access
+	refused *prometheus.CounterVec
+	node    func() string // returns the name of this node
+	life    func() uint64 // returns the incarnation of the cluster
+	// log returns the log of the API port's guard, which exists only once the port is open.
+	log func() *connlimit.Log
+	// record is member.leaseHolderRecord.
+	record            func(node string) (members.Record, ipc.Stamp, bool)
+	awaitCurrentState func(context.Context) error
+}
+
+func newAuthorizer(m *member) *authorizer {
+	return &authorizer{base: m.base, files: m.files, access: m.access, refused: m.refused,
+		node: func() string { return m.identity().Node }, life: m.mux.Life, log: func() *connlimit.Log { return m.guard.Log },
+		record: m.leaseHolderRecord, awaitCurrentState: m.awaitCurrentState}
+}
 
 // rank is the membership level of a calling node. Each rank includes the rights of the lower ranks.
 type rank int
@@ -69,16 +96,16 @@ func refuse(reason, next, format string, a ...any) *refusal {
 // authorizeRequest authenticates the caller and checks that it may call a route of the class who.
 // The returned request carries the caller, and its Forwarded header names the node that really
 // forwarded it.
-func (m *member) authorizeRequest(r *http.Request, who api.Who) (*http.Request, error) {
+func (a *authorizer) authorizeRequest(r *http.Request, who api.Who) (*http.Request, error) {
 	if who == api.ForAnyone {
 		return r, nil
 	}
-	c, no := m.identify(r, who)
+	c, no := a.identify(r, who)
 	if no == nil {
-		no = m.authenticate(r.Context(), &c)
+		no = a.authenticate(r.Context(), &c)
 	}
 	if no == nil && !asksForHistory(r, c.ID) {
-		no = m.allows(c, who)
+		no = a.allows(c, who)
 	}
 	c.Who = who
 	r = httpapi.WithCaller(r, c)
@@ -86,8 +113,8 @@ func (m *member) authorizeRequest(r *http.Request, who api.Who) (*http.Request, 
 		if c.ID.Role != pki.Node && c.Principal.Kind == "" && c.Certificate.Authority == "" {
 			c = httpapi.Caller{} // the client chose this name, and each new name would produce a log line
 		}
-		m.refused.WithLabelValues("api", no.reason).Inc()
-		m.guard.Log.Warn(fmt.Sprintf("API request refused (%v, %s)", c, no.reason),
+		a.refused.WithLabelValues("api", no.reason).Inc()
+		a.log().Warn(fmt.Sprintf("API request refused (%v, %s)", c, no.reason),
 			httpapi.Text("detail", no.err.Message),
 			zap.String("peer", r.RemoteAddr), httpapi.Text("path", r.URL.Path))
 		return r, no.err
@@ -115,7 +142,7 @@ func isProbe(r *http.Request) bool {
 
 // identify determines the caller from the connection and from the headers that only the calling
 // node can supply.
-func (m *member) identify(r *http.Request, who api.Who) (httpapi.Caller, *refusal) {
+func (a *authorizer) identify(r *http.Request, who api.Who) (httpapi.Caller, *refusal) {
 	if c := httpapi.CallerOf(r.Context()); c.Local || c.Browser && c.Certificate.Key != "" {
 		return c, nil
 	}
@@ -125,15 +152,15 @@ func (m *member) identify(r *http.Request, who api.Who) (httpapi.Caller, *refusa
 	}
 	// A node that was down for a long time has an expired certificate and an old Raft log.
 	again := r.URL.Path == keyring.PathCertificate
-	id, err := m.files.Verify(chain, m.d.clock.Wall(), pki.Want{Ended: again || isProbe(r)})
-	if cert, ok := m.clientCertificate(chain, id, err); ok {
+	id, err := a.files.Verify(chain, a.base.Clock.Wall(), pki.Want{Ended: again || isProbe(r)})
+	if cert, ok := a.clientCertificate(chain, id, err); ok {
 		return httpapi.Caller{ID: id, Certificate: cert}, nil
 	}
 	if err != nil && len(chain) > 0 {
-		if id, retired := m.files.Retired(chain[0]); retired && asksForHistory(r, id) {
+		if id, retired := a.files.Retired(chain[0]); retired && asksForHistory(r, id) {
 			return httpapi.Caller{ID: id, Retired: true}, nil
 		}
-		if id, newer := m.files.Successor(chain); newer && asksForHistory(r, id) {
+		if id, newer := a.files.Successor(chain); newer && asksForHistory(r, id) {
 			return httpapi.Caller{ID: id}, nil
 		}
 	}
@@ -147,10 +174,10 @@ func (m *member) identify(r *http.Request, who api.Who) (httpapi.Caller, *refusa
 
 	c := httpapi.Caller{ID: id}
 	life, _ := strconv.ParseUint(r.Header.Get(httpapi.Life), 10, 64)
-	if life != m.mux.Life() && !isProbe(r) && !again {
+	if life != a.life() && !isProbe(r) && !again {
 		return c, refuse("other-life", "",
 			"node %s has the Raft log of cluster incarnation %d, but this node is in cluster incarnation %d", id.Name,
-			life, m.mux.Life())
+			life, a.life())
 	}
 	c.Incarnation, _ = strconv.ParseUint(r.Header.Get(httpapi.Incarnation), 10, 64)
 	var no *refusal
@@ -161,8 +188,8 @@ func (m *member) identify(r *http.Request, who api.Who) (httpapi.Caller, *refusa
 }
 
 // mayCall is like allows, but returns an error that can be sent to the caller.
-func (m *member) mayCall(c httpapi.Caller, who api.Who) error {
-	if no := m.allows(c, who); no != nil {
+func (a *authorizer) mayCall(c httpapi.Caller, who api.Who) error {
+	if no := a.allows(c, who); no != nil {
 		return no.err
 	}
 	return nil
@@ -170,8 +197,8 @@ func (m *member) mayCall(c httpapi.Caller, who api.Who) error {
 
 // allows returns nil if c may call the routes for who. A forwarded request needs the rights of both
 // the forwarding node and the principal.
-func (m *member) allows(c httpapi.Caller, who api.Who) *refusal {
-	may, me := accessRules[who], m.identity().Node
+func (a *authorizer) allows(c httpapi.Caller, who api.Who) *refusal {
+	may, me := accessRules[who], a.node()
 	if who == api.ForAnyone {
 		return nil
 	}
@@ -185,8 +212,8 @@ func (m *member) allows(c httpapi.Caller, who api.Who) *refusal {
 	}
 	switch {
 	case c.Local && may.root:
-		if rec, _, known := m.leaseHolderRecord(me); may.notOnWitness && known && votesOnly(rec.Roles) {
-			return m.refuseWitness(me)
+		if rec, _, known := a.record(me); may.notOnWitness && known && votesOnly(rec.Roles) {
+			return a.refuseWitness(me)
 		}
 		return nil
 	case c.Local:
@@ -195,20 +222,20 @@ func (m *member) allows(c httpapi.Caller, who api.Who) *refusal {
 		return refuse("not-here", "run the same command on "+me,
 			"%v may not make this request, which is limited to root on %s and to administrators", c, me)
 	}
-	return m.allowsNode(c, who, may.node)
+	return a.allowsNode(c, who, may.node)
 }
 
-func (m *member) allowsNode(c httpapi.Caller, who api.Who, least rank) *refusal {
+func (a *authorizer) allowsNode(c httpapi.Caller, who api.Who, least rank) *refusal {
 	node := c.ID.Name
-	rec, _, known := m.leaseHolderRecord(node)
-	if !known && m.base.StateIsEmpty() {
+	rec, _, known := a.record(node)
+	if !known && a.base.StateIsEmpty() {
 		if least < rankMember {
 			return nil
 		}
 		return &refusal{"not-known-yet", api.Errorf(api.CodeNoQuorum, "",
-			"%s has just started and has not loaded the member list yet", m.identity().Node)}
+			"%s has just started and has not loaded the member list yet", a.node())}
 	}
-	if raftlog.Former(m.cluster, c.ID) {
+	if raftlog.Former(a.base.Cluster(), c.ID) {
 		no := pki.FormerHolder(node)
 		return refuse(string(no.Reason), no.Next, "%s", no.Text)
 	}
@@ -222,26 +249,26 @@ func (m *member) allowsNode(c httpapi.Caller, who api.Who, least rank) *refusal 
 			"node %s sent the request as incarnation %d, but its current incarnation is %d", node, c.Incarnation,
 			rec.Incarnation)
 	default:
-		return refuse("not-admitted", m.otherNodeHint(node),
+		return refuse("not-admitted", a.otherNodeHint(node),
 			"%s is %s in incarnation %d, and only active members may make changes", node, rec.Status, rec.Incarnation)
 	}
 	if accessRules[who].notOnWitness && votesOnly(rec.Roles) {
-		return m.refuseWitness(node)
+		return a.refuseWitness(node)
 	}
 	return nil
 }
 
 // refuseWitness returns the refusal for a request that a witness may not make.
-func (m *member) refuseWitness(node string) *refusal {
-	return refuse("votes-only", m.otherNodeHint(node),
+func (a *authorizer) refuseWitness(node string) *refusal {
+	return refuse("votes-only", a.otherNodeHint(node),
 		"%s is a witness, which only votes and cannot be used to administer the cluster", node)
 }
 
 // otherNodeHint returns a hint that names another node on which the command can be run, or "" if
 // there is none.
-func (m *member) otherNodeHint(node string) string {
+func (a *authorizer) otherNodeHint(node string) string {
 	var on string
-	m.cluster.Read(func(v machines.View) {
+	a.base.Cluster().Read(func(v machines.View) {
 		for _, r := range v.Members.State().List() {
 			if on == "" && r.Name != node && r.Active() && !votesOnly(r.Roles) {
 				on = r.Name

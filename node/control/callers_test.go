@@ -255,7 +255,7 @@ func TestCallers(t *testing.T) {
 			ok := c.files != nil && c.files.ID.Role == pki.Node
 			if ok { // authorizeRequest leaves the check of each kind to checkWorkerRequest
 				who := c.request(api.Route{Method: "POST", Path: pathWorkerRequest}, nil)
-				if _, err := c.at.authorizeRequest(who, api.ForItself); err != nil {
+				if _, err := c.at.auth.authorizeRequest(who, api.ForItself); err != nil {
 					ok = false
 				}
 			}
@@ -351,11 +351,11 @@ func TestCallersBeforeMembersAreKnown(t *testing.T) {
 	}
 	m.cluster = empty
 	c := callersCall{files: callersKeys(t, ca, pki.Node, "n2"), inc: 1}
-	if _, err := m.authorizeRequest(c.request(api.Route{Method: "POST", Path: addrbook.PathWhere}, nil),
+	if _, err := m.auth.authorizeRequest(c.request(api.Route{Method: "POST", Path: addrbook.PathWhere}, nil),
 		api.ForItself); err != nil {
 		t.Errorf("to say where it is: %v", err)
 	}
-	_, err = m.authorizeRequest(c.request(api.Route{Method: "POST", Path: api.PathVolumes}, nil), api.ForOperators)
+	_, err = m.auth.authorizeRequest(c.request(api.Route{Method: "POST", Path: api.PathVolumes}, nil), api.ForOperators)
 	if api.AsError(err).Code != api.CodeNoQuorum {
 		t.Errorf("to make a volume: %v", err)
 	}

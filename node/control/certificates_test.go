@@ -29,7 +29,7 @@ func TestCertificateRenewalAfterDowntime(t *testing.T) {
 	if err := ca.Save(pkiDir(m.d.cfg)); err != nil {
 		t.Fatal(err)
 	}
-	rt := httpapi.NewRouter(m.authorizeRequest)
+	rt := httpapi.NewRouter(m.auth.authorizeRequest)
 	rt.OnLeader = m.onLeader
 	m.keys = newKeys(m)
 	m.keys.Routes(rt)

@@ -620,7 +620,7 @@ func (m *member) listenAPI() error {
 	if err != nil {
 		return fmt.Errorf("listen for the API: %w", err)
 	}
-	m.guard = httpapi.New(m.log.Named("api"), m.knowsPeer,
+	m.guard = httpapi.New(m.log.Named("api"), m.auth.knowsPeer,
 		func(w http.ResponseWriter, err error) {
 			httpapi.WriteError(w, api.Errorf(api.CodeUsage, "", "%v", err))
 		})

@@ -101,6 +101,7 @@ func (m *member) makeFeatures() {
 	m.shutdown = shutdown.New(deps, func() []feature.Feature { return m.features.all })
 	deps.BeginShutdown = m.shutdown.Begin
 	m.access = access.New(deps, &m.d.audit)
+	m.auth = newAuthorizer(m)
 	m.acks = problems.New(deps, m.fullStatus)
 	m.keys.Ended = m.access.EndedByRotation
 	m.volumes = volumes.New(deps)
@@ -148,9 +149,9 @@ func (m *member) makeFeatures() {
 		{Routes: accounts.Routes},
 		{Routes: m.sessions.Routes},
 		m.refusals.Feature(),
-		overview.New(deps, m.status, func() []feature.Feature { return m.features.all }, m.mayCall),
+		overview.New(deps, m.status, func() []feature.Feature { return m.features.all }, m.auth.mayCall),
 		erasures.New(deps, func() []feature.Feature { return m.features.all }),
-		watch.New(deps, m.mayCall),
+		watch.New(deps, m.auth.mayCall),
 	}, m.volumes.Features(), []feature.Feature{
 		verifier.Feature(),
 		m.recovery.Feature(),

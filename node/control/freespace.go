@@ -6,34 +6,60 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/sys/unix"
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/block/file"
+	"github.com/blockhouse-san/blockhouse/config"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/lease"
+	"github.com/blockhouse-san/blockhouse/node/core/localnode"
+	"github.com/blockhouse-san/blockhouse/node/feature/capacity"
 	"github.com/blockhouse-san/blockhouse/node/feature/volumes"
 )
 
-// measureSpace periodically measures the free space for replicas and for the Raft log, and records
+// spaceMonitor measures the disk space of this node for its lease renewals.
+type spaceMonitor struct {
+	base  localnode.Base
+	cfg   *config.Config
+	meter *capacity.Meter
+	// keepReserve is Daemon.keepReserve.
+	keepReserve func(data api.Space)
+	// noteAlive records on disk that the node is alive.
+	noteAlive func(context.Context)
+
+	latest    atomic.Pointer[lease.DiskSpace] // nil before the first measurement
+	allocated allocations
+}
+
+func newSpaceMonitor(m *member) *spaceMonitor {
+	return &spaceMonitor{base: m.base, cfg: &m.d.cfg, meter: &m.meter, keepReserve: m.d.keepReserve,
+		noteAlive: func(ctx context.Context) {
+			m.partitions.NoteLeased(ctx)
+			m.partitions.NoteWrites()
+		}}
+}
+
+// run periodically measures the free space for replicas and for the Raft log, and records
 // on disk that the node is alive. It runs in its own goroutine, so that a hung filesystem cannot
 // cost the node its lease.
-func (m *member) measureSpace(ctx context.Context) {
-	volumes, data := m.d.cfg.VolumeDir(), m.d.cfg.DataDir
+func (s *spaceMonitor) run(ctx context.Context) {
+	volumes, data := s.cfg.VolumeDir(), s.cfg.DataDir
 	var r lease.DiskSpace
 	for {
-		m.measureReplicas()
-		r.Deleted = m.deletedHere() // measure before the free space, so that nothing counts twice
+		s.measureReplicas()
+		r.Deleted = s.deletedHere() // measure before the free space, so that nothing counts twice
 		r.Volumes, r.Data = spaceOf(volumes), spaceOf(data)
 		for _, n := range r.Deleted {
 			r.Volumes.Deleted += n
 		}
-		m.meter.Measure(&m.d.cfg, r.Volumes.Deleted)
-		m.d.keepReserve(r.Data)
-		allocateRaftLog(ctx, raftDir(m.d.cfg), r.Data)
+		s.meter.Measure(s.cfg, r.Volumes.Deleted)
+		s.keepReserve(r.Data)
+		allocateRaftLog(ctx, raftDir(*s.cfg), r.Data)
 		pause := 5 * time.Second
 		if len(r.Deleted) > 0 {
 			pause = time.Second // the task that frees space needs fresh numbers
@@ -44,10 +70,9 @@ func (m *member) measureSpace(ctx context.Context) {
 			}
 		}
 		now := r
-		m.space.Store(&now)
-		m.partitions.NoteLeased(ctx)
-		m.partitions.NoteWrites()
-		if m.sleepUnlessFilling(ctx, pause, r.Volumes.Free) != nil {
+		s.latest.Store(&now)
+		s.noteAlive(ctx)
+		if s.sleepUnlessFilling(ctx, pause, r.Volumes.Free) != nil {
 			return
 		}
 	}
@@ -55,11 +80,11 @@ func (m *member) measureSpace(ctx context.Context) {
 
 // sleepUnlessFilling sleeps for pause, but returns early once the free space in the volume directory has fallen
 // by an eighth of free. The leader would otherwise admit a restore that no longer fits.
-func (m *member) sleepUnlessFilling(ctx context.Context, pause time.Duration, free int64) error {
+func (s *spaceMonitor) sleepUnlessFilling(ctx context.Context, pause time.Duration, free int64) error {
 	const step = 500 * time.Millisecond
-	for end := m.d.clock.Now().Add(pause); ; {
-		err := m.d.clock.Sleep(ctx, min(step, pause))
-		if err != nil || m.d.clock.Now() >= end || spaceOf(m.d.cfg.VolumeDir()).Free < free-free/8 {
+	for end := s.base.Clock.Now().Add(pause); ; {
+		err := s.base.Clock.Sleep(ctx, min(step, pause))
+		if err != nil || s.base.Clock.Now() >= end || spaceOf(s.cfg.VolumeDir()).Free < free-free/8 {
 			return err
 		}
 	}
@@ -67,13 +92,13 @@ func (m *member) sleepUnlessFilling(ctx context.Context, pause time.Duration, fr
 
 // deletedHere returns the bytes that the local replicas of deleted volumes occupy, by volume UUID.
 // It returns nil if no volume can still be undeleted.
-func (m *member) deletedHere() map[string]int64 {
+func (s *spaceMonitor) deletedHere() map[string]int64 {
 	var st *storage.State
-	m.cluster.Read(func(v machines.View) { st = v.Storage.Shared() })
+	s.base.Cluster().Read(func(v machines.View) { st = v.Storage.Shared() })
 	if len(st.Deleted) == 0 {
 		return nil
 	}
-	return allocatedWithSnapshots(m.d.cfg.VolumeDir(), func(id string) bool { return st.Deleted[id] != nil || st.Gone[id] != nil })
+	return allocatedWithSnapshots(s.cfg.VolumeDir(), func(id string) bool { return st.Deleted[id] != nil || st.Gone[id] != nil })
 }
 
 // allocatedWithSnapshots is like allocatedIn, but includes the directory of each volume's snapshots.

@@ -15,7 +15,7 @@ import (
 // routes returns the /v1 router of a member, with the handlers of all features and of the node
 // itself.
 func (m *member) routes() *httpapi.Router {
-	mux := httpapi.NewRouter(m.authorizeRequest)
+	mux := httpapi.NewRouter(m.auth.authorizeRequest)
 	mux.OnLeader, mux.Guard = m.onLeader, m.users
 	mux.Missing = func(ctx context.Context, err error) error { return notFoundIn(m.view(ctx), err) }
 	mux.RequireFormat = func(needed uint32, feature string) error {

@@ -15,7 +15,6 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -70,8 +69,7 @@ type member struct {
 	mux        *raftlog.Mux
 	raft       *raftlog.Node
 	workers    *supervisor.Workers
-	space      atomic.Pointer[lease.DiskSpace]
-	allocated  allocations
+	space      *spaceMonitor
 	preview    logPreview
 	oldPeers   migration.OldPeers
 	meter      capacity.Meter
@@ -89,7 +87,8 @@ type member struct {
 	rules      detect.Config
 	apiSrv     *http.Server
 	guard      *httpapi.Guard // protects the API port
-	handler    http.Handler   // serves /v1 on the socket and the port
+	auth       *authorizer
+	handler    http.Handler // serves /v1 on the socket and the port
 	refused    *prometheus.CounterVec
 	eventKick  chan struct{} // a worker has reported something new
 	kick       func()        // renews the lease immediately
@@ -655,7 +654,7 @@ func (m *member) renewal() lease.Renewal {
 	r := lease.Renewal{Node: id.Node, Arbiter: m.d.standing.Get().Version, Incarnation: id.Incarnation,
 		BootID: m.d.bootID, Applied: m.cluster.Index(),
 		Format: machines.Format, Workers: map[string]api.Worker{}, Found: m.witness.Fresh(), Unfence: m.fencer.Pending()}
-	if now := m.space.Load(); now != nil {
+	if now := m.space.latest.Load(); now != nil {
 		r.Space, r.Room = now.Volumes.Free+now.Volumes.Deleted, *now
 	}
 	r.Stay = m.restarts.Restarting()
@@ -676,7 +675,7 @@ func (m *member) renewal() lease.Renewal {
 		r.Workers[string(k.Name)] = m.workerStatus(k.Name)
 	}
 	if d, ok := m.workers.Storage(); ok {
-		r.Volumes, r.Sessions, r.Reports = m.allocated.addTo(d.Volumes), d.Sessions, maps.Clone(d.Said)
+		r.Volumes, r.Sessions, r.Reports = m.space.allocated.addTo(d.Volumes), d.Sessions, maps.Clone(d.Said)
 	}
 	for _, p := range m.features.all {
 		if p.NodeReport != nil {
@@ -741,7 +740,7 @@ func (m *member) onLeader(read bool, h http.Handler) http.Handler {
 		for waited := time.Duration(0); ; waited += pause {
 			p, us := m.leaderPeer()
 			if us && !read {
-				if r, err := m.authorizeChange(r); err != nil {
+				if r, err := m.auth.authorizeChange(r); err != nil {
 					httpapi.WriteError(w, err)
 				} else {
 					h.ServeHTTP(w, r)

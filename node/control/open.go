@@ -105,6 +105,7 @@ func newMember(d *Daemon, id identity.Identity) *member {
 	m.refused = prometheus.NewCounterVec(prometheus.CounterOpts{Name: "blockhouse_refused_total",
 		Help: "API requests refused, by port and reason."}, []string{"port", "reason"})
 	m.base = newBase(m)
+	m.space = newSpaceMonitor(m)
 	m.rules = detect.Default(d.cfg.Times().TTL)
 	m.table = lease.NewTable(m.rules, d.clock)
 	m.addresses = newAddressBook(m)
@@ -210,7 +211,7 @@ func (m *member) listen() error {
 // start launches the goroutines that run until close.
 func (m *member) start(renew *lease.Renewer) {
 	run := []func(context.Context){m.granter.Run, m.catchUp, renew.Run, m.workers.Run, m.reportWorkerState,
-		m.measureSpace, m.leader.Run, m.followAddress,
+		m.space.run, m.leader.Run, m.followAddress,
 		m.followMembership, m.fetchEvents, func(ctx context.Context) { m.disk.Run(ctx, m.identity().UUID) }}
 	for _, p := range m.features.all {
 		run = append(run, p.Loops...)

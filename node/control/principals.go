@@ -21,23 +21,23 @@ import (
 // clientCertificate returns the certificate of a user, host or tenant of this cluster. The argument
 // verifyErr is the result of Files.Verify. The cluster state decides about the expiry, and about
 // the key of a token, so those two errors do not count here.
-func (m *member) clientCertificate(chain []*x509.Certificate, id pki.Identity, verifyErr error) (httpapi.Certificate, bool) {
+func (a *authorizer) clientCertificate(chain []*x509.Certificate, id pki.Identity, verifyErr error) (httpapi.Certificate, bool) {
 	refused, _ := errors.AsType[*pki.RefusedError](verifyErr)
 	if id.Role == "" || id.Role == pki.Node ||
 		verifyErr != nil && (refused == nil || refused.Reason != pki.Expired && refused.Reason != pki.Untrusted) {
 		return httpapi.Certificate{}, false
 	}
 	c := httpapi.Certificate{Role: id.Role, Name: id.Name, Key: id.Key, NotAfter: chain[0].NotAfter}
-	c.Authority, c.Trusted = m.files.Issuer(chain[0])
+	c.Authority, c.Trusted = a.files.Issuer(chain[0])
 	return c, c.Authority != "" || id.Role == pki.Host || id.Role == pki.Tenant
 }
 
 // knowsPeer reports whether a connection has a valid credential, which exempts it from the limits
 // for unauthenticated clients.
-func (m *member) knowsPeer(cs *tls.ConnectionState) bool {
-	id, err := m.files.Verify(cs.PeerCertificates, m.d.clock.Wall(), pki.Want{})
-	if c, ok := m.clientCertificate(cs.PeerCertificates, id, err); ok {
-		return m.access.Accepts(c)
+func (a *authorizer) knowsPeer(cs *tls.ConnectionState) bool {
+	id, err := a.files.Verify(cs.PeerCertificates, a.base.Clock.Wall(), pki.Want{})
+	if c, ok := a.clientCertificate(cs.PeerCertificates, id, err); ok {
+		return a.access.Accepts(c)
 	}
 	return err == nil
 }
@@ -66,16 +66,16 @@ func (m *member) onBehalfOf(r *http.Request, p peer) (*api.Client, error) {
 }
 
 // authenticate sets the principal of the caller c.
-func (m *member) authenticate(ctx context.Context, c *httpapi.Caller) *refusal {
+func (a *authorizer) authenticate(ctx context.Context, c *httpapi.Caller) *refusal {
 	if c.Certificate.Key == "" {
 		c.Principal = api.Principal{Kind: api.KindRoot, Name: c.ID.Name, Role: api.RoleAdmin}
 		if c.Local {
-			c.Principal.Name = m.identity().Node
+			c.Principal.Name = a.node()
 		}
 		return nil
 	}
 	var err error
-	if c.Principal, err = m.access.Authenticate(ctx, c.Certificate); err == nil {
+	if c.Principal, err = a.access.Authenticate(ctx, c.Certificate); err == nil {
 		return nil
 	}
 	no := &refusal{"not-known-yet", api.AsError(err)}
@@ -90,17 +90,17 @@ func (m *member) authenticate(ctx context.Context, c *httpapi.Caller) *refusal {
 
 // authorizeChange checks a change again on the leader, right before its handler runs. A new leader
 // may not have applied a revocation yet, so it first waits until its state is current.
-func (m *member) authorizeChange(r *http.Request) (*http.Request, error) {
+func (a *authorizer) authorizeChange(r *http.Request) (*http.Request, error) {
 	c := httpapi.CallerOf(r.Context())
 	if c.Certificate.Key == "" {
 		return r, nil
 	}
-	if err := m.awaitCurrentState(r.Context()); err != nil {
+	if err := a.awaitCurrentState(r.Context()); err != nil {
 		return nil, err
 	}
-	no := m.authenticate(r.Context(), &c)
+	no := a.authenticate(r.Context(), &c)
 	if no == nil {
-		no = allowsPrincipal(c.Principal, c.Who, m.identity().Node)
+		no = allowsPrincipal(c.Principal, c.Who, a.node())
 	}
 	if no != nil {
 		return nil, no.err
