@@ -711,10 +711,10 @@ type apiCluster struct{ c *api.Client }
 func Through(c *api.Client) Cluster { return apiCluster{c} }
 
 func (t apiCluster) Attach(ctx context.Context, q api.DiskAttach) (api.DiskGrant, error) {
-	return api.Post[api.DiskGrant](ctx, t.c, api.PathDisks, q)
+	return api.Call(ctx, t.c, api.RouteAttachDisk, q)
 }
 
 func (t apiCluster) Detach(ctx context.Context, volume string) error {
-	_, err := api.Delete(ctx, t.c, api.PathDisks+"/"+volume+"/-")
+	_, err := api.Call(ctx, t.c, api.RouteDetachDisk, api.DiskDetach{Volume: volume, Host: "-"})
 	return err
 }

@@ -139,16 +139,14 @@ func (a *App) client() *api.Client {
 	return a.cl
 }
 
-func get[T any](a *App, path string) (T, error) {
+func call[Q, R any](a *App, route api.Endpoint[Q, R], q Q) (R, error) {
 	ctx, cancel := context.WithTimeout(a.ctx, requestTimeout)
 	defer cancel()
-	return api.Get[T](ctx, a.client(), path)
+	return api.Call(ctx, a.client(), route, q)
 }
 
-func post[T any](a *App, path string, in any) (T, error) {
-	ctx, cancel := context.WithTimeout(a.ctx, requestTimeout)
-	defer cancel()
-	return api.Post[T](ctx, a.client(), path, in)
+func get[R any](a *App, route api.Endpoint[api.None, R]) (R, error) {
+	return call(a, route, api.None{})
 }
 
 // cluster is the cluster status, with Node set to the local node.

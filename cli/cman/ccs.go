@@ -29,7 +29,7 @@ func (a *App) ccsConfigDump(args []string) int {
 	if a.printHelpOrVersion(opts, dumpUsage, "ccs_config_dump version") {
 		return 0
 	}
-	d, err := get[api.ClusterConfExport](a, api.PathClusterConf)
+	d, err := call(a, api.RouteExportClusterConf, api.ClusterConfQuery{})
 	if err != nil {
 		return a.requestFailed(err)
 	}
@@ -91,7 +91,7 @@ func (a *App) ccsTool(args []string) int {
 			return a.die("Unable to open %s: %v", clean(file), err)
 		}
 	} else {
-		d, err := get[api.ClusterConfExport](a, api.PathClusterConf)
+		d, err := call(a, api.RouteExportClusterConf, api.ClusterConfQuery{})
 		if err != nil {
 			return a.requestFailed(err)
 		}

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net/url"
 	"os/user"
 	"slices"
 	"strings"
@@ -281,7 +280,7 @@ func (a *App) relocate(g *group, target string) (result, string) {
 		return invalid, ""
 	}
 	if target == "" && g.Node != "" {
-		l, err := get[api.List[api.ServicePlan]](a, api.PathServicePlan+"?if="+url.QueryEscape(g.Node+" standby"))
+		l, err := call(a, api.RoutePlanServices, api.ServicePlanQuery{If: g.Node + " standby"})
 		if err != nil {
 			return a.resultOf(err), ""
 		}
@@ -304,7 +303,7 @@ func (a *App) relocate(g *group, target string) (result, string) {
 	}
 	if r == notRunnable && g.State == api.ServiceStarted && on == g.Node {
 		// Cancel the move, so that it does not happen unexpectedly later.
-		_, _ = post[api.Service](a, api.PathServices+"/"+url.PathEscape(g.Name), api.ServiceChange{To: g.Node})
+		_, _ = call(a, api.RouteChangeService, api.Named[api.ServiceChange]{Name: g.Name, Body: api.ServiceChange{To: g.Node}})
 		r = notRelocated
 	}
 	return r, on
@@ -316,8 +315,7 @@ const outageLimit = 30 * time.Second
 // applyAndWait applies a change to a service and waits, without a timeout, until ok returns true or
 // the service can no longer reach the requested state.
 func (a *App) applyAndWait(g *group, change api.ServiceChange, ok func(api.Service) bool) (result, string) {
-	path := api.PathServices + "/" + url.PathEscape(g.Name)
-	s, err := post[api.Service](a, path, change)
+	s, err := call(a, api.RouteChangeService, api.Named[api.ServiceChange]{Name: g.Name, Body: change})
 	before, r := len(s.Failures), done
 	ended := func(now api.Service) (bool, error) {
 		s = now
@@ -330,7 +328,9 @@ func (a *App) applyAndWait(g *group, change api.ServiceChange, ok func(api.Servi
 	if err == nil {
 		if already, _ := ended(s); !already {
 			_, err = poll.Until(a.ctx, poll.Loop{Interval: a.Poll, Patience: outageLimit},
-				func(context.Context) (api.Service, error) { return get[api.Service](a, path) }, ended)
+				func(context.Context) (api.Service, error) {
+					return call(a, api.RouteGetService, api.ByName{Name: g.Name})
+				}, ended)
 		}
 	}
 	switch {
@@ -386,7 +386,7 @@ func blockedResult(s api.Service, before int) result {
 }
 
 func (a *App) groupsLocked() bool {
-	l, err := get[api.ServiceLock](a, api.PathServiceLock)
+	l, err := get(a, api.RouteGetServiceLock)
 	return err == nil && l.Locked
 }
 
@@ -395,13 +395,13 @@ func (a *App) lockGroups(do byte) int {
 	var l api.ServiceLock
 	var err error
 	if do == 'S' {
-		l, err = get[api.ServiceLock](a, api.PathServiceLock)
+		l, err = get(a, api.RouteGetServiceLock)
 	} else {
 		by := "clusvcadm"
 		if u, err := user.Current(); err == nil {
 			by = u.Username + " (clusvcadm)"
 		}
-		l, err = post[api.ServiceLock](a, api.PathServiceLock, api.ServiceLock{Locked: do == 'l', By: by})
+		l, err = call(a, api.RouteSetServiceLock, api.ServiceLock{Locked: do == 'l', By: by})
 	}
 	if err != nil {
 		var e *api.Error

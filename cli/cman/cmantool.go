@@ -385,7 +385,7 @@ func (a *App) cmanLeave(o cmanArgs) int {
 	}
 	defer cancel()
 	// Every leave behaves like "leave remove", because the node's vote is removed with it.
-	if _, err := api.Post[api.Done](ctx, a.client(), api.PathLeave, api.Leave{Force: o.force}); err != nil {
+	if _, err := api.Call(ctx, a.client(), api.RouteLeave, api.Leave{Force: o.force}); err != nil {
 		if ctx.Err() != nil && a.ctx.Err() == nil {
 			return a.cmanTimedOut()
 		}
@@ -438,7 +438,7 @@ func (a *App) cmanReload(o cmanArgs) int {
 	if c.Version < o.newest {
 		return a.die("Not reloading: %s has config_version %d, but at least %d was requested", clean(file), c.Version, o.newest)
 	}
-	d, err := post[api.ClusterConfImported](a, api.PathClusterConf, api.ClusterConfImport{File: file, Text: string(b)})
+	d, err := call(a, api.RouteImportClusterConf, api.ClusterConfImport{File: file, Text: string(b)})
 	if err != nil {
 		return a.requestFailed(err)
 	}
@@ -463,7 +463,7 @@ func (a *App) cmanKill(o cmanArgs) int {
 	}
 	st := 0
 	for _, name := range o.nodes {
-		if _, err := post[api.Done](a, api.PathFenceRun,
+		if _, err := call(a, api.RouteRunFence,
 			api.FenceRun{Node: name, Confirm: name, Reason: "cman_tool kill"}); err != nil {
 			e := api.AsError(err)
 			st = a.refuse(e.Next, "Can't kill node %s : %s", clean(name), e.Message)
@@ -485,7 +485,7 @@ func (a *App) cmanExpected(o cmanArgs) int {
 	if o.expected == len(c.Quorum.Voters) {
 		return 0
 	}
-	if _, err := post[api.Done](a, api.PathExpected, api.ExpectedVotes{Votes: o.expected}); err != nil {
+	if _, err := call(a, api.RouteSetExpectedVotes, api.ExpectedVotes{Votes: o.expected}); err != nil {
 		e := api.AsError(err)
 		return a.refuse(e.Next, "can't set expected votes: %s", e.Message)
 	}

@@ -110,7 +110,7 @@ func (a *App) fenceList(all bool) int {
 		fmt.Fprintln(a.Out)
 		return 0
 	}
-	l, err := get[api.List[api.FenceEvent]](a, api.PathFenceHistory)
+	l, err := get(a, api.RouteListFenceHistory)
 	if err != nil {
 		fmt.Fprintf(a.Err, "fenced query error: %v\n", err)
 		fmt.Fprintln(a.Out)
@@ -161,7 +161,7 @@ func howFenced(m string) string {
 
 // fenceDump prints the fencing history in the format of fenced's debug log: Unix time, then text.
 func (a *App) fenceDump() int {
-	l, err := get[api.List[api.FenceEvent]](a, api.PathFenceHistory)
+	l, err := get(a, api.RouteListFenceHistory)
 	if err != nil {
 		e := api.AsError(err)
 		return a.refuse(e.Next, "dump: can't communicate with fenced: %s", e.Message)
@@ -266,7 +266,7 @@ func (a *App) fenceNow(n api.Node, verbose bool) int {
 		fmt.Fprintf(a.Err, "fence %s failed\n", clean(n.Name))
 		return a.refuse(next, "%s", why)
 	}
-	if _, err := post[api.Done](a, api.PathFenceRun,
+	if _, err := call(a, api.RouteRunFence,
 		api.FenceRun{Node: n.Name, Confirm: n.Name, Reason: "fence_node"}); err != nil {
 		e := api.AsError(err)
 		return fail(e.Next, e.Message)
@@ -279,7 +279,7 @@ func (a *App) fenceNow(n api.Node, verbose bool) int {
 	ctx, cancel := context.WithTimeout(a.ctx, fenceNodeLimit)
 	defer cancel()
 	_, err := poll.Until(ctx, poll.Loop{Interval: a.Poll}, func(context.Context) (cluster, error) {
-		l, err := get[api.List[api.FenceEvent]](a, api.PathFenceHistory)
+		l, err := get(a, api.RouteListFenceHistory)
 		for _, e := range l.Items {
 			if e.Node == n.Name && e.Incarnation == n.Incarnation && e.Event == "fenced" {
 				fenced = &e

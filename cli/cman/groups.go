@@ -39,7 +39,7 @@ type group struct {
 // groups returns the services, sorted by name. It returns none if the cluster's format predates
 // services.
 func (a *App) groups() ([]group, error) {
-	l, err := get[api.List[api.Service]](a, api.PathServices)
+	l, err := get(a, api.RouteListServices)
 	if err != nil {
 		if api.AsError(err).Code == api.CodeNotFound { // the leader's version predates services
 			return nil, nil

@@ -10,7 +10,7 @@ import (
 // unfence readmits a node that is being kept out of the cluster. For a member, it restores access
 // through the member's fence devices.
 func (a *App) unfence(node string, verbose bool) int {
-	t, err := post[api.FenceTested](a, api.PathFenceUnfence, api.Unfence{Node: node, Operator: a.name})
+	t, err := call(a, api.RouteUnfence, api.Unfence{Node: node, Operator: a.name})
 	for _, r := range t.Results {
 		if verbose || !r.OK {
 			fmt.Fprintf(a.Err, "unfence %s %s: %s\n", clean(node), clean(strings.TrimSpace(r.Method+" "+r.Device)), clean(r.Text))

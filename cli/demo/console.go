@@ -29,8 +29,8 @@ func (d *Demo) printConsoleLink(ctx context.Context, socket string) {
 func (d *Demo) consoleLink(ctx context.Context, socket string) (url string, oneTime bool, err error) {
 	c := api.Dial(socket)
 	defer c.Close()
-	users, usersErr := api.Get[api.List[api.WebUser]](ctx, c, api.PathWebUsers)
-	status, statusErr := api.Get[api.WebStatus](ctx, c, api.PathWebStatus)
+	users, usersErr := api.Call(ctx, c, api.RouteListWebUsers, api.None{})
+	status, statusErr := api.Call(ctx, c, api.RouteGetWebStatus, api.None{})
 	if usersErr == nil && statusErr == nil && len(users.Items) > 0 {
 		for _, console := range status.Consoles {
 			if console.Online && console.Error == "" {

@@ -405,7 +405,7 @@ func (d *Demo) waitStatus(ctx context.Context, n, what string, ok func(api.Statu
 	var failure error // an error is a result here, because the node's process may have exited
 	_, err := poll.Until(ctx, poll.Loop{Interval: 50 * time.Millisecond, Request: 2 * time.Second},
 		func(ctx context.Context) (st api.Status, _ error) {
-			st, failure = api.Get[api.Status](ctx, c, api.PathStatus)
+			st, failure = api.Call(ctx, c, api.RouteGetStatus, api.None{})
 			return st, nil
 		}, func(st api.Status) (bool, error) {
 			if failure == nil && ok(st) {
@@ -557,7 +557,7 @@ func (d *Demo) runningNodeStatus(ctx context.Context) (socket string, said api.S
 		}
 		c := api.Dial(d.socket(n))
 		rctx, cancel := context.WithTimeout(ctx, 2*time.Second)
-		st, err := api.Get[api.Status](rctx, c, api.PathStatus)
+		st, err := api.Call(rctx, c, api.RouteGetStatus, api.None{})
 		cancel()
 		c.Close()
 		if err != nil {

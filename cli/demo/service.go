@@ -55,7 +55,7 @@ func (d *Demo) stopUserServices(ctx context.Context) {
 	}
 	c := api.Dial(socket)
 	defer c.Close()
-	l, err := api.Get[api.List[api.Service]](ctx, c, api.PathServices)
+	l, err := api.Call(ctx, c, api.RouteListServices, api.None{})
 	if err != nil {
 		d.printf("cannot list the demo's services, so their addresses, "+
 			"mounts and processes may remain on this machine: %v", err)

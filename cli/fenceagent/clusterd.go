@@ -45,10 +45,10 @@ func Clusterd(ctx context.Context, args []string, stdin io.Reader, stdout, stder
 
 // repeat retries a request until the cluster accepts or rejects it. The node being fenced may be
 // the leader, and electing a new leader takes time.
-func repeat[T any](c *call, path string, in any) (T, error) {
+func repeat[Q, R any](c *call, route api.Endpoint[Q, R], q Q) (R, error) {
 	for {
 		ctx, cancel := context.WithTimeout(c.ctx, requestTimeout)
-		v, err := api.Post[T](ctx, c.cl, path, in)
+		v, err := api.Call(ctx, c.cl, route, q)
 		cancel()
 		if err == nil {
 			return v, nil
@@ -82,7 +82,7 @@ func (c *call) fenceOff() int {
 	ctx, cancel := context.WithTimeout(c.ctx, limit)
 	defer cancel()
 	c.ctx = ctx
-	if _, err := repeat[api.Done](c, api.PathFenceRun,
+	if _, err := repeat(c, api.RouteRunFence,
 		api.FenceRun{Node: c.node, Confirm: c.node, KeepOut: true, Reason: "off", Operator: c.operator()}); err != nil {
 		return c.fail("%v", err)
 	}
@@ -108,7 +108,7 @@ func (c *call) fenceOff() int {
 // unfence implements the on action. It allows the node back in, and the node's own clusterd then
 // rejoins.
 func (c *call) unfence() int {
-	t, err := repeat[api.FenceTested](c, api.PathFenceUnfence, api.Unfence{Node: c.node, Operator: c.operator()})
+	t, err := repeat(c, api.RouteUnfence, api.Unfence{Node: c.node, Operator: c.operator()})
 	if err != nil && api.AsError(err).Code != api.CodeConflict { // a conflict means it is not kept out
 		return c.fail("%v", err)
 	}

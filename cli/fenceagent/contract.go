@@ -219,7 +219,7 @@ const poll = 200 * time.Millisecond
 func (c *call) status() (api.Status, error) {
 	ctx, cancel := context.WithTimeout(c.ctx, requestTimeout)
 	defer cancel()
-	s, err := api.Get[api.Status](ctx, c.cl, api.PathStatus)
+	s, err := api.Call(ctx, c.cl, api.RouteGetStatus, api.None{})
 	if err == nil && (s.Stale || !s.Quorum.Quorate) {
 		err = api.Errorf(api.CodeNoQuorum, "clusteradm quorum show", "the cluster has no quorum")
 	}

@@ -116,7 +116,7 @@ func (a *App) requestClaim(ctx context.Context, c *claim, q *api.DiskClaim, clus
 	if err == nil && c.holder != nil && !st.Stale && st.Format.InForce >= api.FormatWithDiskClaims {
 		client := api.Dial(a.Socket)
 		defer client.Close()
-		_, err = api.Post[api.Done](ctx, client, api.PathDiskClaims, q)
+		_, err = api.Call(ctx, client, api.RouteClaimDisk, *q)
 		if c.recorded = err == nil; c.recorded {
 			return nil
 		}
@@ -148,13 +148,9 @@ func (c *claim) release(ctx context.Context) {
 		defer cancel()
 		client := api.Dial(c.socket)
 		defer client.Close()
-		path := api.PathDiskClaims + "/" + c.holder.ID
-		if c.sound {
-			path += "?sound=1"
-		}
 		// The holder stays registered during the request, so that clusterd does not release the claim
 		// first, without the result of the check.
-		_, _ = api.Delete(ctx, client, path)
+		_, _ = api.Call(ctx, client, api.RouteReleaseDiskClaim, api.DiskClaimRelease{ID: c.holder.ID, Sound: c.sound})
 	}
 	_ = c.holder.Close() // clusterd removes the record of a holder that has exited
 }

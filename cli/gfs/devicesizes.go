@@ -41,7 +41,7 @@ func (a *App) sharedFilesystem(ctx context.Context, table string) (api.Filesyste
 	defer client.Close()
 	ctx, cancel := context.WithTimeout(ctx, claimTimeout)
 	defer cancel()
-	all, err := api.Get[api.List[api.Filesystem]](ctx, client, api.PathFilesystems)
+	all, err := api.Call(ctx, client, api.RouteListFilesystems, api.None{})
 	for _, f := range all.Items {
 		if f.Table == table {
 			return f, err

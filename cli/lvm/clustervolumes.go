@@ -57,7 +57,7 @@ func notInCluster(ctx context.Context, c *api.Client, err error) bool {
 	if api.AsError(err).Code != api.CodeNoQuorum {
 		return false
 	}
-	s, err := api.Get[api.Status](ctx, c, api.PathStatus)
+	s, err := api.Call(ctx, c, api.RouteGetStatus, api.None{})
 	return err == nil && s.Health == api.HealthUninit
 }
 
@@ -65,7 +65,7 @@ func notInCluster(ctx context.Context, c *api.Client, err error) bool {
 func (r *run) clusterVolumeOn(g *groups.Group, v *meta.LV) (found *clusterVolume, err error) {
 	err = r.withDaemon(func(ctx context.Context, c *api.Client) error {
 		if !r.volumesFetched {
-			there, err := api.Get[api.List[api.Volume]](ctx, c, api.PathVolumes)
+			there, err := api.Call(ctx, c, api.RouteListVolumes, api.VolumeQuery{})
 			if err != nil && notInCluster(ctx, c, err) {
 				r.volumesFetched = true
 				return nil
@@ -73,7 +73,7 @@ func (r *run) clusterVolumeOn(g *groups.Group, v *meta.LV) (found *clusterVolume
 			if err != nil {
 				return err
 			}
-			gone, err := api.Get[api.List[api.DeletedVolume]](ctx, c, api.PathDeleted)
+			gone, err := api.Call(ctx, c, api.RouteListDeletedVolumes, api.None{})
 			if err != nil {
 				return err
 			}
@@ -214,7 +214,7 @@ func (r *run) growClusterVolume(g *groups.Group, v *meta.LV) {
 	if err == nil {
 		name = x.Name
 		err = r.withDaemon(func(ctx context.Context, c *api.Client) error {
-			_, err := api.Post[api.Volume](ctx, c, api.PathVolumes+"/"+name+"/resize", api.VolumeResize{})
+			_, err := api.Call(ctx, c, api.RouteResizeVolume, api.Named[api.VolumeResize]{Name: name, Body: api.VolumeResize{}})
 			return err
 		})
 	}

@@ -3,6 +3,7 @@ package supportbundle
 import (
 	"context"
 	"net/http"
+	"net/url"
 	"slices"
 	"strings"
 
@@ -14,21 +15,26 @@ import (
 func Cluster(client *api.Client) (out []Source) {
 	viewer := []api.Who{api.ForReaders, api.ForReadersAndTenants, api.ForReadersAndTokens}
 	// These routes describe the caller or the API, preview an action, or repeat other routes.
-	skipped := []string{api.PathSelf, api.PathWebSession, api.PathOpenAPI, api.PathForce, api.PathWatch, "/readyz"}
-	queries := map[string]string{api.PathEvents: "?follow=0", api.PathAudit: "?limit=1000"}
+	skipped := []*api.Declaration{api.RouteGetSelf.Declaration, api.RouteGetWebSession.Declaration, api.RouteOpenAPI.Declaration,
+		api.RoutePlanForcedQuorum.Declaration, api.RouteWatch.Declaration, api.RouteReadyz.Declaration}
+	queries := map[*api.Declaration]url.Values{
+		api.RouteEvents.Declaration:    api.RouteEvents.With(api.EventQuery{Follow: new(false)}).Query,
+		api.RouteListAudit.Declaration: api.ListQuery{Limit: 1000}.Values(),
+	}
 	for _, route := range api.Routes {
 		if route.Method != http.MethodGet || !slices.Contains(viewer, route.Who) ||
-			strings.Contains(route.Path, "{") || slices.Contains(skipped, route.Path) {
+			strings.Contains(route.Path, "{") || slices.Contains(skipped, route.Declaration()) {
 			continue
 		}
-		name := strings.ReplaceAll(strings.Trim(strings.TrimPrefix(route.Path, "/v1/"), "/"), "/", "-")
-		if route.Out == nil || route.Path == api.PathEvents {
+		name := strings.ReplaceAll(strings.TrimPrefix(route.Path[1:], "v1/"), "/", "-")
+		if route.Out == nil || route.Streams() {
 			name += ".txt"
 		} else {
 			name += ".json"
 		}
+		request := api.Request[api.RawBody]{Method: route.Method, Path: route.Path, Query: queries[route.Declaration()]}
 		out = append(out, Source{Name: "cluster/" + name, Read: func(ctx context.Context) ([]byte, error) {
-			return api.Get[api.RawBody](ctx, client, route.Path+queries[route.Path])
+			return request.Send(ctx, client)
 		}})
 	}
 	return out

@@ -98,7 +98,7 @@ func (a *admin) setSecrets(p *plan, c *conf) error {
 	}
 	for _, u := range p.users {
 		q := api.AccountCreate{Name: u[0], Secret: u[1], RequestID: uuid.NewString(), Replace: (*api.Places)(&places)}
-		_, err := api.Post[api.Account](a.ctx, a.cl, api.PathAccounts, q)
+		_, err := api.Call(a.ctx, a.cl, api.RouteCreateAccount, q)
 		if err == nil {
 			continue
 		}
@@ -120,7 +120,7 @@ func (a *admin) otherSecrets(t *confTarget, there *targetSettings) []string {
 	ask := func(u [2]string) {
 		// The request permits a replacement nowhere, so it only reveals whether the secret differs.
 		q := api.AccountCreate{Name: u[0], Secret: u[1], RequestID: uuid.NewString(), Replace: &api.Places{"none"}}
-		_, err := api.Post[api.Account](a.ctx, a.cl, api.PathAccounts, q)
+		_, err := api.Call(a.ctx, a.cl, api.RouteCreateAccount, q)
 		if err != nil && api.AsError(err).Code == api.CodeConflict {
 			out = append(out, "the secret of "+u[0])
 		}

@@ -10,7 +10,7 @@ import (
 
 // registration returns the iSNS registration settings under tgtadm's parameter names.
 func (s *session) registration() (map[string]string, error) {
-	r, err := api.Get[api.ISNSRegistration](s.ctx, s.cl, api.PathISNSRegistration)
+	r, err := api.Call(s.ctx, s.cl, api.RouteGetISNSRegistration, api.None{})
 	on := "Off"
 	if r.Enabled {
 		on = "On"
@@ -44,7 +44,7 @@ func (s *session) register(name, value string) error {
 		}
 		q.Port = &port
 	}
-	_, err := api.Post[api.Done](s.ctx, s.cl, api.PathISNSRegistration, q)
+	_, err := api.Call(s.ctx, s.cl, api.RouteSetISNSRegistration, q)
 	return refusal(err, nil)
 }
 

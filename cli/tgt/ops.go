@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
-	"net/url"
 	"os"
 	"path/filepath"
 	"slices"
@@ -19,14 +18,6 @@ import (
 	"github.com/blockhouse-san/blockhouse/iscsi"
 )
 
-func path(parts ...string) string {
-	out := parts[0]
-	for _, p := range parts[1:] {
-		out += "/" + url.PathEscape(p)
-	}
-	return out
-}
-
 func isName(s string) bool {
 	l := strings.ToLower(s)
 	return strings.HasPrefix(l, "iqn.") || strings.HasPrefix(l, "eui.") || strings.HasPrefix(l, "naa.")
@@ -37,7 +28,7 @@ func (s *session) targetNew(r *request) error {
 		return invalid("invalid target name %q: expected iqn.YYYY-MM.reversed.domain[:string], "+
 			"eui.… or naa.… (RFC 7143 4.2.7)", r.s('T'))
 	}
-	_, err := api.Post[api.Target](s.ctx, s.cl, api.PathTargets, api.TargetCreate{Name: r.s('T'), TID: r.tid, Alias: s.alias})
+	_, err := api.Call(s.ctx, s.cl, api.RouteCreateTarget, api.TargetCreate{Name: r.s('T'), TID: r.tid, Alias: s.alias})
 	return refusal(err, texts{api.CodeExists: "this target already exists"})
 }
 
@@ -52,7 +43,7 @@ func (s *session) targetDelete(r *request) error {
 	if t.Sessions > 0 && !r.has('F') {
 		return fail("this target is still active")
 	}
-	if _, err := api.Delete(s.ctx, s.cl, path(api.PathTargets, t.IQN)+"?force=1"); err != nil {
+	if _, err := api.Call(s.ctx, s.cl, api.RouteDeleteTarget, api.TargetDelete{IQN: t.IQN, Force: true}); err != nil {
 		return refusal(err, texts{api.CodeNotFound: "can't find the target"})
 	}
 	if s.keep {
@@ -73,7 +64,7 @@ func (s *session) deleteVolumeOf(l *api.LUN) error {
 	if v == nil || v.Store == "" || len(v.LUNs) > 1 {
 		return nil
 	}
-	_, err := api.Delete(s.ctx, s.cl, path(api.PathVolumes, v.Name)+"?now=1")
+	_, err := api.Call(s.ctx, s.cl, api.RouteDeleteVolume, api.VolumeDelete{Name: v.Name, Now: true})
 	return refusal(err, nil)
 }
 
@@ -134,7 +125,7 @@ func (s *session) targetBind(r *request) error {
 	}
 	plain := q
 	plain.Force, plain.Widen = false, false
-	changed, err := postOverriding[api.Target](s, api.PathACLs, q, plain)
+	changed, err := postOverriding(s, api.RouteChangeACL, q, plain)
 	if !s.creating {
 		s.warnAbout(changed.Warning)
 	}
@@ -189,10 +180,10 @@ func (s *session) addRule(q *api.ACLChange, t *api.Target, r *request) error {
 
 // postOverriding sends a request that overrides the checks of who may log in, because tgtd has none of
 // them. A leader of release 0.4.0 has none either and rejects their fields, so it gets the request plain.
-func postOverriding[R any](s *session, route string, overriding, plain any) (R, error) {
-	r, err := api.Post[R](s.ctx, s.cl, route, overriding)
+func postOverriding[Q, R any](s *session, route api.Endpoint[Q, R], overriding, plain Q) (R, error) {
+	r, err := api.Call(s.ctx, s.cl, route, overriding)
 	if err != nil && api.AsError(err).Code == api.CodeUsage {
-		return api.Post[R](s.ctx, s.cl, route, plain)
+		return api.Call(s.ctx, s.cl, route, plain)
 	}
 	return r, err
 }
@@ -240,7 +231,7 @@ func (s *session) targetUpdate(r *request) error {
 		}
 		q.Params = map[string]string{name: value}
 	}
-	_, err = api.Post[api.Target](s.ctx, s.cl, path(api.PathTargets, t.IQN), q)
+	_, err = api.Call(s.ctx, s.cl, api.RouteSetTarget, api.OfTarget[api.TargetSet]{IQN: t.IQN, Body: q})
 	return refusal(err, texts{api.CodeNotFound: "can't find the target"})
 }
 
@@ -297,7 +288,7 @@ func (s *session) mapLUN(r *request) error {
 			q.Volume, q.Store, q.BlockSize = v.Name, "", 0
 		}
 	}
-	_, err = api.Post[api.LUN](s.ctx, s.cl, api.PathLUNs, q)
+	_, err = api.Call(s.ctx, s.cl, api.RouteCreateLUN, q)
 	if err != nil && q.Store != "" {
 		s.undo(t.IQN, &q)
 	}
@@ -411,12 +402,12 @@ func (s *session) freeName(b string) string {
 // undo deletes the LUN and volume records of a LUN that cannot be served. It first verifies that
 // they match q, so that it deletes only what this request created.
 func (s *session) undo(iqn string, q *api.LUNCreate) {
-	v, err := api.Get[api.Volume](s.ctx, s.cl, path(api.PathVolumes, q.Volume))
+	v, err := api.Call(s.ctx, s.cl, api.RouteGetVolume, api.ByName{Name: q.Volume})
 	if err != nil || v.Store != q.Store || !slices.Equal(v.LUNs, []string{fmt.Sprintf("%s/%d", iqn, q.LUN)}) {
 		return
 	}
-	if _, err := api.Delete(s.ctx, s.cl, path(api.PathLUNs, iqn, strconv.Itoa(q.LUN))); err == nil {
-		_, err = api.Delete(s.ctx, s.cl, path(api.PathVolumes, q.Volume)+"?now=1")
+	if _, err := api.Call(s.ctx, s.cl, api.RouteDeleteLUN, api.OfLUN[api.None]{IQN: iqn, Number: strconv.Itoa(q.LUN)}); err == nil {
+		_, err = api.Call(s.ctx, s.cl, api.RouteDeleteVolume, api.VolumeDelete{Name: q.Volume, Now: true})
 		if err != nil {
 			s.warn("could not delete volume %s: %v", q.Volume, err)
 		}
@@ -435,7 +426,7 @@ func (s *session) lunDelete(r *request) error {
 		}
 		return fail("can't find the logical unit")
 	}
-	if _, err := api.Delete(s.ctx, s.cl, path(api.PathLUNs, t.IQN, strconv.Itoa(r.lun))); err != nil {
+	if _, err := api.Call(s.ctx, s.cl, api.RouteDeleteLUN, api.OfLUN[api.None]{IQN: t.IQN, Number: strconv.Itoa(r.lun)}); err != nil {
 		return refusal(err, texts{api.CodeNotFound: "can't find the logical unit"})
 	}
 	return s.deleteVolumeOf(l)
@@ -563,19 +554,19 @@ func (s *session) lunUpdate(r *request) error {
 	if q == (api.LUNSet{}) {
 		return nil
 	}
-	_, err = api.Post[api.LUN](s.ctx, s.cl, path(api.PathLUNs, t.IQN, strconv.Itoa(r.lun)), q)
+	_, err = api.Call(s.ctx, s.cl, api.RouteSetLUN, api.OfLUN[api.LUNSet]{IQN: t.IQN, Number: strconv.Itoa(r.lun), Body: q})
 	return refusal(err, texts{api.CodeNotFound: "can't find the logical unit"})
 }
 
 func (s *session) accountNew(r *request) error {
-	a, err := api.Post[api.Account](s.ctx, s.cl, api.PathAccounts,
+	a, err := api.Call(s.ctx, s.cl, api.RouteCreateAccount,
 		api.AccountCreate{Name: r.s('u'), Secret: r.s('p'), RequestID: uuid.NewString()})
 	s.warnAbout(a.Warning)
 	return refusal(err, texts{api.CodeExists: "this account already exists"})
 }
 
 func (s *session) accountDelete(r *request) error {
-	done, err := api.Delete(s.ctx, s.cl, path(api.PathAccounts, r.s('u'))+"?force=1")
+	done, err := api.Call(s.ctx, s.cl, api.RouteDeleteAccount, api.AccountDelete{Name: r.s('u'), Force: true})
 	s.warnAbout(done.Warning)
 	return refusal(err, texts{api.CodeNotFound: "can't find the account"})
 }
@@ -595,7 +586,7 @@ func (s *session) accountBind(r *request) error {
 	plain := api.AccountBind{Account: r.s('u'), Target: where, Outgoing: r.has('O'), Remove: r.op == "unbind"}
 	forced := plain
 	forced.Force = !plain.Remove
-	a, err := postOverriding[api.Account](s, api.PathBindings, forced, plain)
+	a, err := postOverriding(s, api.RouteBindAccount, forced, plain)
 	s.warnAbout(a.Warning)
 	return refusal(err, texts{api.CodeExists: "this account already exists",
 		api.CodeConflict: "this target already has an outgoing account", api.CodeNotFound: "can't find the account"})
@@ -624,16 +615,16 @@ func (s *session) portalChange(r *request) error {
 	}
 	v = api.PortalAddress(v)
 	if r.op == "delete" {
-		_, err := api.Delete(s.ctx, s.cl, path(api.PathPortals, "-", v))
+		_, err := api.Call(s.ctx, s.cl, api.RouteRemovePortal, api.OfPortal[api.None]{Node: "-", Address: v})
 		return refusal(err, nil)
 	}
-	p, err := api.Post[api.Portal](s.ctx, s.cl, api.PathPortals, api.PortalAdd{Address: v})
+	p, err := api.Call(s.ctx, s.cl, api.RouteAddPortal, api.PortalAdd{Address: v})
 	if err != nil {
 		return refusal(err, nil)
 	}
 	if p.State == "failed" {
 		// tgtd does not keep a portal that it failed to open.
-		if _, err := api.Delete(s.ctx, s.cl, path(api.PathPortals, p.Node, p.Address)); err != nil {
+		if _, err := api.Call(s.ctx, s.cl, api.RouteRemovePortal, api.OfPortal[api.None]{Node: p.Node, Address: p.Address}); err != nil {
 			s.warn("could not remove portal %s: %v", p.Address, err)
 		}
 		return invalid("%s", p.Error)
@@ -664,7 +655,7 @@ func (s *session) sid(x *api.Session) int64 {
 }
 
 func (s *session) sessions(iqn string) ([]api.Session, error) {
-	l, err := api.Get[api.List[api.Session]](s.ctx, s.cl, api.PathSessions)
+	l, err := api.Call(s.ctx, s.cl, api.RouteListSessions, api.SessionQuery{})
 	if err != nil {
 		return nil, refusal(err, nil)
 	}
@@ -722,6 +713,6 @@ func (s *session) connDelete(r *request) error {
 	if r.cid < 0 {
 		return fail("can't find the connection")
 	}
-	_, err = api.Delete(s.ctx, s.cl, path(api.PathSessions, x.Node, strconv.Itoa(int(x.TSIH))))
+	_, err = api.Call(s.ctx, s.cl, api.RouteKillSession, api.SessionKill{Node: x.Node, TSIH: strconv.Itoa(int(x.TSIH))})
 	return refusal(err, texts{api.CodeNotFound: "can't find the session"})
 }

@@ -181,7 +181,7 @@ func host(addr string) string {
 }
 
 func (s *session) accounts() ([]api.Account, error) {
-	l, err := api.Get[api.List[api.Account]](s.ctx, s.cl, api.PathAccounts)
+	l, err := api.Call(s.ctx, s.cl, api.RouteListAccounts, api.None{})
 	return l.Items, refusal(err, nil)
 }
 
@@ -296,7 +296,7 @@ func (s *session) stat(r *request) error {
 		}
 		iqn = t.IQN
 	}
-	st, err := api.Get[api.Stats](s.ctx, s.cl, api.PathStats)
+	st, err := api.Call(s.ctx, s.cl, api.RouteGetStats, api.StatsQuery{})
 	if err != nil {
 		return refusal(err, nil)
 	}

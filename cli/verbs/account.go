@@ -3,7 +3,6 @@ package verbs
 import (
 	"context"
 	"fmt"
-	"net/url"
 	"os"
 	"strings"
 
@@ -110,13 +109,13 @@ func (a *app) accountCmd() *cobra.Command {
 		outgoing bool
 		force    bool
 	)
-	accounts := complete(a, api.PathAccounts, func(c api.Account) string { return c.Name })
+	accounts := complete(a, api.RouteListAccounts, func(c api.Account) string { return c.Name })
 	create := a.verb("create NAME", "Create a CHAP account", func(ctx context.Context, args []string) error {
 		s, err := a.readSecret(ctx, "account create", file)
 		if err != nil {
 			return err
 		}
-		c, err := post[api.Account](ctx, a, api.PathAccounts,
+		c, err := call(ctx, a, api.RouteCreateAccount,
 			api.AccountCreate{Name: args[0], Secret: s, RequestID: uuid.NewString()})
 		if err != nil {
 			return err
@@ -132,7 +131,7 @@ again. A length of 12 to 16 bytes is recommended.`
 
 	change := func(use, short string, remove bool) *cobra.Command {
 		c := a.verb(use, short, func(ctx context.Context, args []string) error {
-			c, err := post[api.Account](ctx, a, api.PathBindings,
+			c, err := call(ctx, a, api.RouteBindAccount,
 				api.AccountBind{Account: args[0], Target: args[1], Outgoing: outgoing, Remove: remove, Force: force})
 			if err != nil {
 				return err
@@ -146,7 +145,7 @@ again. A length of 12 to 16 bytes is recommended.`
 			if len(args) == 0 {
 				return accounts(c, args, word)
 			}
-			return complete(a, api.PathTargets, func(t api.Target) string { return t.IQN })(c, args[1:], word)
+			return complete(a, api.RouteListTargets, func(t api.Target) string { return t.IQN })(c, args[1:], word)
 		}
 		return c
 	}
@@ -168,11 +167,7 @@ warns who can log in now.`
 		if err := a.confirm(ctx, "delete account "+args[0]); err != nil {
 			return err
 		}
-		path := api.PathAccounts + "/" + url.PathEscape(args[0])
-		if force {
-			path += "?force=1"
-		}
-		d, err := a.delete(ctx, path)
+		d, err := call(ctx, a, api.RouteDeleteAccount, api.AccountDelete{Name: args[0], Force: force})
 		if err != nil {
 			return err
 		}
@@ -182,7 +177,7 @@ warns who can log in now.`
 	del.Flags().BoolVar(&force, "force", false, "delete the account even if this leaves a target without CHAP authentication")
 	del.ValidArgsFunction = accounts
 	list := a.listVerb("list", "List the CHAP accounts", func(ctx context.Context, _ []string) error {
-		l, err := getList[api.Account](ctx, a, api.PathAccounts)
+		l, err := getList(ctx, a, api.RouteListAccounts)
 		if err != nil {
 			return err
 		}

@@ -5,7 +5,6 @@ import (
 	"context"
 	"fmt"
 	"net/netip"
-	"net/url"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -118,7 +117,7 @@ const aclRemove = "acl remove"
 
 func (a *app) aclCmd() *cobra.Command {
 	change := func(ctx context.Context, c api.ACLChange) error {
-		t, err := post[api.Target](ctx, a, api.PathACLs, c)
+		t, err := call(ctx, a, api.RouteChangeACL, c)
 		if err != nil {
 			return err
 		}
@@ -155,14 +154,14 @@ func (a *app) aclCmd() *cobra.Command {
 
 	list := a.verb("list [IQN]", "List the initiators that may log in to each target",
 		func(ctx context.Context, args []string) error {
-			l, err := get[api.List[api.Target]](ctx, a, api.PathTargets)
+			l, err := get(ctx, a, api.RouteListTargets)
 			if err != nil {
 				return err
 			}
 			ts := l.Items
 			if len(args) == 1 {
 				// this route accepts short names
-				t, err := get[api.Target](ctx, a, api.PathTargets+"/"+url.PathEscape(args[0]))
+				t, err := call(ctx, a, api.RouteGetTarget, api.OfTarget[api.None]{IQN: args[0]})
 				if err != nil {
 					return err
 				}

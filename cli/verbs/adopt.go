@@ -2,7 +2,6 @@ package verbs
 
 import (
 	"context"
-	"net/url"
 
 	"github.com/google/uuid"
 	"github.com/spf13/cobra"
@@ -27,7 +26,7 @@ func (a *app) volumeAdoptCmd() *cobra.Command {
 	const short = "Recover a volume from replica files that the cluster has no record of"
 	c := a.verb("adopt [NAME]", short, func(ctx context.Context, args []string) error {
 		if len(args) == 0 {
-			l, err := get[api.List[api.LostVolume]](ctx, a, api.PathLost)
+			l, err := get(ctx, a, api.RouteListLostVolumes)
 			if err != nil {
 				return err
 			}
@@ -53,7 +52,7 @@ with its snapshots and a new WWID, and needs --as. To erase it instead, use
 
 // adopt turns the replica files with a name or a UUID into a volume. as is its new name, or empty.
 func (a *app) adopt(ctx context.Context, name, as string) error {
-	v, err := postInTime[api.Volume](ctx, a, api.PathLost+"/"+url.PathEscape(name)+"/adopt", api.VolumeAdopt{As: as, RequestID: uuid.NewString()})
+	v, err := callInTime(ctx, a, api.RouteAdoptVolume, withName(name, api.VolumeAdopt{As: as, RequestID: uuid.NewString()}))
 	if err != nil {
 		return err
 	}
@@ -78,7 +77,7 @@ func (a *app) volumeDiscardCmd() *cobra.Command {
 		if err := a.confirm(ctx, "erase the set-aside replica "+args[0]+" and the writes and snapshots that only it has"); err != nil {
 			return err
 		}
-		d, err := a.delete(ctx, api.PathLost+"/"+url.PathEscape(args[0]))
+		d, err := call(ctx, a, api.RouteDiscardLostVolume, api.ByName{Name: args[0]})
 		if err != nil {
 			return err
 		}

@@ -444,17 +444,6 @@ func (a *app) client() (*api.Client, error) {
 	return a.cl, err
 }
 
-func get[T any](ctx context.Context, a *app, path string) (T, error) {
-	c, err := a.client()
-	if err != nil {
-		var zero T
-		return zero, err
-	}
-	v, err := api.Get[T](ctx, c, path)
-	a.answered.CompareAndSwap(false, err == nil)
-	return v, err
-}
-
 // hostStatus returns the cluster status, with the node name and version of the queried clusterd.
 func (a *app) hostStatus(ctx context.Context) (api.Status, error) {
 	c, err := a.client()
@@ -462,25 +451,6 @@ func (a *app) hostStatus(ctx context.Context) (api.Status, error) {
 		return api.Status{}, err
 	}
 	return api.HostStatus(ctx, c)
-}
-
-func post[T any](ctx context.Context, a *app, path string, in any) (T, error) {
-	c, err := a.client()
-	if err != nil {
-		var zero T
-		return zero, err
-	}
-	v, err := api.Post[T](ctx, c, path, in)
-	a.answered.CompareAndSwap(false, err == nil)
-	return v, err
-}
-
-func (a *app) delete(ctx context.Context, path string) (api.Done, error) {
-	c, err := a.client()
-	if err != nil {
-		return api.Done{}, err
-	}
-	return api.Delete(ctx, c, path)
 }
 
 // confirm prompts for confirmation before a destructive action. Without a terminal it refuses,

@@ -3,7 +3,6 @@ package verbs
 import (
 	"context"
 	"fmt"
-	"net/url"
 	"strconv"
 	"strings"
 	"time"
@@ -60,12 +59,9 @@ func (a *app) auditCmd() *cobra.Command {
 		if c.Flags().Changed("who") && strings.TrimSpace(principal) == "" {
 			return usagef("", "audit: --who needs a name")
 		}
-		q := url.Values{"limit": {strconv.Itoa(limit)}, "principal": {principal}}
+		q := api.AuditQuery{Principal: principal, List: &api.ListQuery{Filter: filter, Limit: limit}}
 		if err := refuseEmptyFlags(c, "filter"); err != nil {
 			return err
-		}
-		if filter != "" {
-			q.Set("q", filter)
 		}
 		if c.Flags().Changed("since") {
 			t, err := parseSince(since, a.Now())
@@ -75,9 +71,9 @@ func (a *app) auditCmd() *cobra.Command {
 			if quantity.MayMeanMonths(since) {
 				a.warn("--since " + since + " is read as minutes; write months as days, such as 90d")
 			}
-			q.Set("since", t.Format(time.RFC3339))
+			q.Since = t.Truncate(time.Second)
 		}
-		l, err := get[api.List[api.AuditEntry]](ctx, a, api.PathAudit+"?"+q.Encode())
+		l, err := call(ctx, a, api.RouteListAudit, q)
 		if err != nil {
 			return err
 		}

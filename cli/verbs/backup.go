@@ -2,7 +2,6 @@ package verbs
 
 import (
 	"context"
-	"net/url"
 	"strings"
 
 	"github.com/google/uuid"
@@ -14,10 +13,15 @@ import (
 
 func init() { noun((*app).backupCmd) }
 
-func backupsPath(repository string) string { return repositoryPath(repository) + "/backups" }
+// backupsIn returns the request for the backups in a repository.
+func backupsIn(repository string) api.Request[api.List[api.Backup]] {
+	return api.RouteListBackups.With(api.ByName{Name: repository})
+}
 
-// backupPath returns the path for the arguments REPOSITORY BACKUP.
-func backupPath(args []string) string { return backupsPath(args[0]) + "/" + url.PathEscape(args[1]) }
+// ofBackup returns a request about the backup that the arguments REPOSITORY BACKUP name.
+func ofBackup[B any](args []string, body B) api.OfBackup[B] {
+	return api.OfBackup[B]{Name: args[0], ID: args[1], Body: body}
+}
 
 func backupView() view[api.Backup] {
 	// known hides the fields of a backup whose manifest could not be read.
@@ -53,32 +57,22 @@ func backupView() view[api.Backup] {
 	}
 }
 
-// listAt returns the function of a command that prints the list at a path.
-func listAt[T any](a *app, path func(args []string) string, v view[T]) func(context.Context, []string) error {
-	return func(ctx context.Context, args []string) error {
-		l, err := getList[T](ctx, a, path(args))
-		if err != nil {
-			return err
-		}
-		return printList(a, l, v)
-	}
-}
-
-// showAt returns the function of a command that prints the object at a path.
-func showAt[T any](a *app, path func(args []string) string, v view[T]) func(context.Context, []string) error {
-	return func(ctx context.Context, args []string) error {
-		object, err := get[T](ctx, a, path(args))
-		if err != nil {
-			return err
-		}
-		return printOne(a, object, v)
-	}
-}
-
 func (a *app) backupCmd() *cobra.Command {
 	list := a.listVerb("list REPOSITORY", "List the backups in a repository, oldest first",
-		listAt(a, func(args []string) string { return backupsPath(args[0]) }, backupView()))
-	show := a.verb("show REPOSITORY BACKUP", "Show a backup", showAt(a, backupPath, backupView()))
+		func(ctx context.Context, args []string) error {
+			l, err := sendList(ctx, a, backupsIn(args[0]))
+			if err != nil {
+				return err
+			}
+			return printList(a, l, backupView())
+		})
+	show := a.verb("show REPOSITORY BACKUP", "Show a backup", func(ctx context.Context, args []string) error {
+		b, err := call(ctx, a, api.RouteGetBackup, ofBackup(args, api.None{}))
+		if err != nil {
+			return err
+		}
+		return printOne(a, b, backupView())
+	})
 	verbs := []*cobra.Command{a.backupCreateCmd(), list, show, a.backupVerifyCmd(), a.backupRestoreCmd(),
 		a.backupRemoveCmd()}
 	for _, c := range verbs {
@@ -94,11 +88,11 @@ To back up the cluster's configuration, use "clusteradm cluster save".`},
 func (a *app) completeBackup(c *cobra.Command, args []string, prefix string) ([]string, cobra.ShellCompDirective) {
 	switch {
 	case len(args) == 0:
-		return complete(a, api.PathRepositories, repositoryView().name)(c, nil, prefix)
+		return complete(a, api.RouteListRepositories, repositoryView().name)(c, nil, prefix)
 	case len(args) == 1 && c.Name() == "create":
-		return complete(a, api.PathVolumes, volumeView().name)(c, nil, prefix)
+		return complete(a, api.RouteListVolumes, volumeView().name)(c, nil, prefix)
 	case len(args) == 1 && c.Name() != "list":
-		return complete(a, backupsPath(args[0]), backupView().name)(c, nil, prefix)
+		return completeFrom(a, backupsIn(args[0]), backupView().name)(c, nil, prefix)
 	}
 	return nil, cobra.ShellCompDirectiveNoFileComp
 }
@@ -117,12 +111,12 @@ func (a *app) backupCreateCmd() *cobra.Command {
 		`Take a snapshot of a volume and back it up, or back up an existing snapshot.
 After the first backup, only the changed blocks are read and stored. The snapshot
 stays on the volume until the next backup, because it tracks those changes.`,
-		func(c *cobra.Command, args []string) (string, any, error) {
+		func(c *cobra.Command, args []string) (jobRequest, error) {
 			var named bool
 			if q.Volume, q.Snapshot, named = strings.Cut(args[1], "@"); named && q.Snapshot == "" {
-				return "", nil, flagUsage(c, "the name of the snapshot must not be empty")
+				return jobRequest{}, flagUsage(c, "the name of the snapshot must not be empty")
 			}
-			return backupsPath(args[0]), q, nil
+			return api.RouteCreateBackup.With(withName(args[0], q)), nil
 		})
 	c.Example = "  clusteradm backup create offsite db"
 	c.Flags().BoolVar(&q.Full, "full", false, "write a full backup, which depends on no other backup")
@@ -136,8 +130,8 @@ func (a *app) backupVerifyCmd() *cobra.Command {
 	c := a.backupJobVerb("verify REPOSITORY BACKUP", "Check that a backup can be restored",
 		`Read a backup and all backups that it depends on, and check every byte. If an
 object is missing, truncated or changed, the command fails and names it.`,
-		func(_ *cobra.Command, args []string) (string, any, error) {
-			return backupPath(args) + "/verify", q, nil
+		func(_ *cobra.Command, args []string) (jobRequest, error) {
+			return api.RouteVerifyBackup.With(ofBackup(args, q)), nil
 		})
 	backupOptionFlags(c, &q.BackupOptions)
 	return c
@@ -156,7 +150,7 @@ With --in-place, the complete new volume takes the name, the WWID, the tenant, t
 LUNs, the services and the schedules of VOLUME. The previous volume is kept under
 another name and WWID. Like a rollback, this is refused while VOLUME is in use. If
 VOLUME no longer exists, the new volume gets the identity that it had.`,
-		func(c *cobra.Command, args []string) (string, any, error) {
+		func(c *cobra.Command, args []string) (jobRequest, error) {
 			q.Volume = args[2]
 			return a.restoreRequest(c, args[:2], q, inPlace)
 		})
@@ -180,30 +174,30 @@ func (a *app) backupRemoveCmd() *cobra.Command {
 		`Delete a backup permanently. If incremental backups depend on it, the command
 fails unless you pass --dependents. If another cluster may still be adding to the
 backup's chain, the command fails unless you pass --other-cluster.`,
-		func(c *cobra.Command, args []string) (string, any, error) {
+		func(c *cobra.Command, args []string) (jobRequest, error) {
 			what := "Permanently delete backup " + clean(args[1])
 			if q.Dependents {
 				what += " and all backups that depend on it"
 			}
-			return backupPath(args) + "/remove", q, a.confirm(c.Context(), what)
+			return api.RouteRemoveBackup.With(ofBackup(args, q)), a.confirm(c.Context(), what)
 		})
 	c.Flags().BoolVar(&q.Dependents, "dependents", false, "also delete the incremental backups that depend on this backup")
 	c.Flags().BoolVar(&q.OtherCluster, "other-cluster", false, "delete the backup even if another cluster may be adding to its chain")
 	return c
 }
 
-// restoreRequest validates the restore of the backup that args name, and returns its path and its body.
-func (a *app) restoreRequest(c *cobra.Command, args []string, q api.BackupRestoreInPlace, inPlace bool) (string, any, error) {
+// restoreRequest validates the restore of the backup that args name, and returns its request.
+func (a *app) restoreRequest(c *cobra.Command, args []string, q api.BackupRestoreInPlace, inPlace bool) (jobRequest, error) {
 	switch {
 	case emptyName(c, "node", q.Nodes):
-		return "", nil, flagUsage(c, "--node must not be empty")
+		return jobRequest{}, flagUsage(c, "--node must not be empty")
 	case c.Flags().Changed("replicas") && q.Replicas < 1:
-		return "", nil, flagUsage(c, "--replicas must be at least 1")
+		return jobRequest{}, flagUsage(c, "--replicas must be at least 1")
 	case q.Force && !inPlace:
-		return "", nil, flagUsage(c, "--force requires --in-place")
+		return jobRequest{}, flagUsage(c, "--force requires --in-place")
 	case inPlace:
-		return backupPath(args) + "/restore-in-place", q,
+		return api.RouteRestoreInPlace.With(ofBackup(args, q)),
 			a.confirm(c.Context(), "Replace the contents of volume "+clean(q.Volume)+" with backup "+clean(args[1]))
 	}
-	return backupPath(args) + "/restore", q.BackupRestore, nil
+	return api.RouteRestoreBackup.With(ofBackup(args, q.BackupRestore)), nil
 }

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"net/url"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -14,8 +13,6 @@ import (
 	"github.com/blockhouse-san/blockhouse/cli/size"
 	"github.com/blockhouse-san/blockhouse/internal/advice"
 )
-
-func backupJobPath(id string) string { return api.PathBackupJobs + "/" + url.PathEscape(id) }
 
 func backupJobView() view[api.BackupJob] {
 	return view[api.BackupJob]{
@@ -45,15 +42,13 @@ func backupJobView() view[api.BackupJob] {
 }
 
 func (a *app) backupJobCmd() *cobra.Command {
-	list := a.listVerb("list", "List the unfinished and the recent jobs",
-		listAt(a, func([]string) string { return api.PathBackupJobs }, backupJobView()))
-	show := a.verb("show JOB", "Show a job",
-		showAt(a, func(args []string) string { return backupJobPath(args[0]) }, backupJobView()))
+	list := a.listVerb("list", "List the unfinished and the recent jobs", listPrinter(a, api.RouteListBackupJobs, backupJobView()))
+	show := a.verb("show JOB", "Show a job", objectPrinter(a, byID(api.RouteGetBackupJob), backupJobView()))
 	wait := a.verb("wait JOB", "Wait for the end of a job, and fail unless it succeeds", nil)
 	wait.RunE = func(c *cobra.Command, args []string) error { return a.followBackupJob(c.Context(), args[0]) }
 	stop := a.verb("stop JOB", "Stop a job, and delete its incomplete backup or volume",
 		func(ctx context.Context, args []string) error {
-			if _, err := post[api.BackupJob](ctx, a, backupJobPath(args[0])+"/stop", nil); err != nil {
+			if _, err := call(ctx, a, api.RouteStopBackupJob, api.ByID{ID: args[0]}); err != nil {
 				return err
 			}
 			j, err := a.awaitBackupJob(ctx, args[0], func(api.BackupJob) {})
@@ -63,15 +58,18 @@ func (a *app) backupJobCmd() *cobra.Command {
 			return printOne(a, j, backupJobView())
 		})
 	for _, c := range []*cobra.Command{show, wait, stop} {
-		c.ValidArgsFunction = complete(a, api.PathBackupJobs, func(j api.BackupJob) string { return j.ID })
+		c.ValidArgsFunction = complete(a, api.RouteListBackupJobs, func(j api.BackupJob) string { return j.ID })
 	}
 	return a.group(&cobra.Command{Use: "job", Short: "Manage running backups, verifications, restores and removals"},
 		list, show, wait, stop)
 }
 
+// jobRequest is a request that starts a backup job.
+type jobRequest = api.Request[api.BackupJob]
+
 // backupJobVerb returns a command that starts a job with the result of request, and waits for it.
 func (a *app) backupJobVerb(use, short, long string,
-	request func(*cobra.Command, []string) (path string, body any, err error)) *cobra.Command {
+	request func(*cobra.Command, []string) (jobRequest, error)) *cobra.Command {
 	c := a.verb(use, short, nil)
 	c.Long = long + `
 
@@ -79,11 +77,11 @@ The command waits for the job, however long it takes. The job runs in the cluste
 and continues if you interrupt the command; see "clusteradm backup job".`
 	noWait := c.Flags().Bool("no-wait", false, "start the job and return")
 	c.RunE = func(c *cobra.Command, args []string) error {
-		path, body, err := request(c, args)
+		start, err := request(c, args)
 		if err != nil {
 			return err
 		}
-		return a.runBackupJob(c.Context(), path, body, *noWait)
+		return a.runBackupJob(c.Context(), start, *noWait)
 	}
 	return c
 }
@@ -130,7 +128,7 @@ func lostRanges(loss *api.BackupLoss) (out []string) {
 // awaitBackupJob polls a job until it has ended. It tolerates errors for as long as --timeout, because
 // the job survives a change of the leader.
 func (a *app) awaitBackupJob(ctx context.Context, id string, observe func(api.BackupJob)) (api.BackupJob, error) {
-	return poll.Until(ctx, a.longWait(), reader[api.BackupJob](a, backupJobPath(id)), func(j api.BackupJob) (bool, error) {
+	return poll.Until(ctx, a.longWait(), reader(a, api.RouteGetBackupJob.With(api.ByID{ID: id})), func(j api.BackupJob) (bool, error) {
 		if !j.State.Finished() {
 			observe(j)
 		}
@@ -139,8 +137,8 @@ func (a *app) awaitBackupJob(ctx context.Context, id string, observe func(api.Ba
 }
 
 // runBackupJob starts a job, and waits for it unless noWait is set.
-func (a *app) runBackupJob(ctx context.Context, path string, body any, noWait bool) error {
-	j, err := postInTime[api.BackupJob](ctx, a, path, body)
+func (a *app) runBackupJob(ctx context.Context, start jobRequest, noWait bool) error {
+	j, err := sendInTime(ctx, a, start)
 	if err != nil {
 		return err
 	}

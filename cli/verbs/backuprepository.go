@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"net/url"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -12,8 +11,6 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/internal/textfile"
 )
-
-func repositoryPath(name string) string { return api.PathRepositories + "/" + url.PathEscape(name) }
 
 func repositoryView() view[api.Repository] {
 	return view[api.Repository]{
@@ -33,17 +30,15 @@ func repositoryView() view[api.Repository] {
 
 func (a *app) completeRepositories(commands ...*cobra.Command) {
 	for _, c := range commands {
-		c.ValidArgsFunction = complete(a, api.PathRepositories, func(r api.Repository) string { return r.Name })
+		c.ValidArgsFunction = complete(a, api.RouteListRepositories, func(r api.Repository) string { return r.Name })
 	}
 }
 
 func (a *app) repositoryCmd() *cobra.Command {
-	list := a.listVerb("list", "List the repositories",
-		listAt(a, func([]string) string { return api.PathRepositories }, repositoryView()))
-	show := a.verb("show NAME", "Show a repository",
-		showAt(a, func(args []string) string { return repositoryPath(args[0]) }, repositoryView()))
+	list := a.listVerb("list", "List the repositories", listPrinter(a, api.RouteListRepositories, repositoryView()))
+	show := a.verb("show NAME", "Show a repository", objectPrinter(a, byName(api.RouteGetRepository), repositoryView()))
 	remove := a.deleteVerb("remove NAME", "Remove a repository and its key from the cluster; its backups are kept",
-		api.PathRepositories, "")
+		byName(api.RouteRemoveRepository))
 	edit := a.repositoryEditCmd()
 	a.completeRepositories(show, edit, remove)
 	return alias(a.group(&cobra.Command{Use: "repository", Short: "Manage the places where backups are stored"},
@@ -75,7 +70,7 @@ be restored on another cluster without it.`
 		}
 		ctx, cancel := context.WithTimeout(c.Context(), a.timeout)
 		defer cancel()
-		r, err := post[api.Repository](ctx, a, api.PathRepositories, q)
+		r, err := call(ctx, a, api.RouteAddRepository, q)
 		if err != nil {
 			return err
 		}

@@ -21,7 +21,7 @@ func (a *app) volumeCacheCmd() *cobra.Command {
 		if mode = strings.ToLower(strings.TrimSpace(mode)); mode != writeBack && mode != writeThrough {
 			return usagef("clusteradm volume cache --help", "volume cache: --mode must be %s or %s", writeBack, writeThrough)
 		}
-		v, err := post[api.Volume](ctx, a, volumePath(args[0], "cache"), api.VolumeCache{WriteThrough: mode == writeThrough})
+		v, err := call(ctx, a, api.RouteSetVolumeCache, withName(args[0], api.VolumeCache{WriteThrough: mode == writeThrough}))
 		if err != nil {
 			return err
 		}

@@ -2,7 +2,6 @@ package verbs
 
 import (
 	"context"
-	"net/url"
 	"strconv"
 
 	"github.com/spf13/cobra"
@@ -23,14 +22,10 @@ func (a *app) capacityCmd() *cobra.Command {
 		if err := refuseEmptyFlags(c, "tenant"); err != nil {
 			return err
 		}
-		query := url.Values{}
-		if c.Flags().Changed("replicas") {
-			query.Set("replicas", strconv.Itoa(replicas))
+		if c.Flags().Changed("replicas") && replicas == 0 { // the request would omit the parameter
+			return usagef("", `invalid replicas "0": must be a positive integer`)
 		}
-		if tenant != "" {
-			query.Set("tenant", tenant)
-		}
-		got, err := get[api.Capacity](ctx, a, api.PathCapacity+"?"+query.Encode())
+		got, err := call(ctx, a, api.RouteGetCapacity, api.CapacityQuery{Replicas: replicas, Tenant: tenant})
 		if err != nil {
 			return err
 		}

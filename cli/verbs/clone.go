@@ -93,13 +93,13 @@ func (a *app) cloneVerb(verb func(string, string, func(context.Context, []string
 	})
 	q.register(c)
 	a.completeNodes(c, "node")
-	c.ValidArgsFunction = complete(a, api.PathVolumes, func(v api.Volume) string { return v.Name })
+	c.ValidArgsFunction = complete(a, api.RouteListVolumes, func(v api.Volume) string { return v.Name })
 	return c
 }
 
 // createClone sends the request, and fails if the cluster has ignored its source.
 func (a *app) createClone(ctx context.Context, q api.VolumeCreate) (api.Volume, error) {
-	v, err := post[api.Volume](ctx, a, api.PathVolumes, q)
+	v, err := call(ctx, a, api.RouteCreateVolume, q)
 	if err == nil && v.Clone == nil {
 		err = api.Errorf(api.CodeRefused, "clusteradm upgrade status",
 			"volume %s is not a clone, because this version of clusterd does not support clones", v.Name)

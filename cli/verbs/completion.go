@@ -15,14 +15,19 @@ type completer = func(*cobra.Command, []string, string) ([]cobra.Completion, cob
 
 // complete returns a completer that offers the names in a list for the first argument. It offers
 // nothing if the daemon does not respond within a second, because tab completion must not hang.
-func complete[T any](a *app, path string, name func(T) string) completer {
+func complete[Q, T any](a *app, route api.Endpoint[Q, api.List[T]], name func(T) string) completer {
+	return completeFrom(a, listAll(route), name)
+}
+
+// completeFrom is complete for a request that has parameters.
+func completeFrom[T any](a *app, request api.Request[api.List[T]], name func(T) string) completer {
 	return func(c *cobra.Command, args []string, _ string) ([]cobra.Completion, cobra.ShellCompDirective) {
 		if len(args) > 0 {
 			return nil, cobra.ShellCompDirectiveNoFileComp
 		}
 		ctx, cancel := context.WithTimeout(c.Context(), time.Second)
 		defer cancel()
-		l, err := get[api.List[T]](ctx, a, path)
+		l, err := send(ctx, a, request)
 		if err != nil {
 			return nil, cobra.ShellCompDirectiveNoFileComp
 		}
@@ -39,7 +44,7 @@ func complete[T any](a *app, path string, name func(T) string) completer {
 
 // completeNodes offers node names for a flag, regardless of the arguments.
 func (a *app) completeNodes(c *cobra.Command, flag string) {
-	names := complete(a, api.PathNodes, func(n api.Node) string { return n.Name })
+	names := complete(a, api.RouteListNodes, func(n api.Node) string { return n.Name })
 	_ = c.RegisterFlagCompletionFunc(flag,
 		func(c *cobra.Command, _ []string, s string) ([]cobra.Completion, cobra.ShellCompDirective) {
 			return names(c, nil, s)

@@ -91,7 +91,7 @@ func (a *app) configCmd() *cobra.Command {
 		if err != nil {
 			return err
 		}
-		d, err := post[api.ClusterConfImported](ctx, a, api.PathClusterConf,
+		d, err := call(ctx, a, api.RouteImportClusterConf,
 			api.ClusterConfImport{File: args[0], Text: string(b), Lenient: lenient, DryRun: dry})
 		if err != nil {
 			return err
@@ -122,11 +122,7 @@ nodes have joined, or with a newer file.`
 	}
 	export := a.verb("export", "Print the cluster configuration as a cluster.conf",
 		func(ctx context.Context, _ []string) error {
-			path := api.PathClusterConf
-			if secrets {
-				path += "?secrets=1"
-			}
-			d, err := get[api.ClusterConfExport](ctx, a, path)
+			d, err := call(ctx, a, api.RouteExportClusterConf, api.ClusterConfQuery{Secrets: secrets})
 			if err != nil {
 				return err
 			}

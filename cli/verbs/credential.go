@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net/url"
 	"strings"
 	"time"
 
@@ -81,7 +80,7 @@ func credentialView() view[api.Credential] {
 
 func (a *app) credentialCmd() *cobra.Command {
 	list := a.listVerb("list", "List user certificates and all tokens", func(ctx context.Context, _ []string) error {
-		l, err := getList[api.Credential](ctx, a, api.PathCredentials)
+		l, err := getList(ctx, a, api.RouteListCredentials)
 		if err != nil {
 			return err
 		}
@@ -95,8 +94,8 @@ next use.`
 
 	var valid lifetimeFlag
 	renew := a.verb("renew ID", "Extend the validity of a credential", func(ctx context.Context, args []string) error {
-		c, err := post[api.Credential](ctx, a, api.PathCredentials+"/"+url.PathEscape(args[0])+"/renew",
-			api.CredentialRenew{ValidFor: valid.Duration})
+		c, err := call(ctx, a, api.RouteRenewCredential,
+			api.Identified[api.CredentialRenew]{ID: args[0], Body: api.CredentialRenew{ValidFor: valid.Duration}})
 		if err != nil {
 			return err
 		}
@@ -112,7 +111,7 @@ can keep using the same file.`
 	revoke.RunE = func(c *cobra.Command, args []string) error {
 		ctx, cancel := context.WithTimeout(c.Context(), a.timeout)
 		defer cancel()
-		l, err := get[api.List[api.Credential]](ctx, a, api.PathCredentials)
+		l, err := get(ctx, a, api.RouteListCredentials)
 		if err != nil {
 			return err
 		}
@@ -130,7 +129,7 @@ which invalidates their CHAP secrets.`
 	revoke.Example = "  clusteradm credential revoke 3f9a61c20b7d48e5"
 
 	for _, c := range []*cobra.Command{renew, revoke} {
-		c.ValidArgsFunction = complete(a, api.PathCredentials, func(c api.Credential) string { return c.ID })
+		c.ValidArgsFunction = complete(a, api.RouteListCredentials, func(c api.Credential) string { return c.ID })
 	}
 	return a.group(&cobra.Command{Use: "credential", Short: "Manage certificates and tokens"}, list, renew, revoke)
 }
@@ -146,7 +145,7 @@ func (a *app) revokeCredential(ctx context.Context, c api.Credential) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, a.timeout)
 	defer cancel()
-	d, err := a.delete(ctx, api.PathCredentials+"/"+url.PathEscape(c.ID))
+	d, err := call(ctx, a, api.RouteRevokeCredential, api.ByID{ID: c.ID})
 	if err != nil {
 		return err
 	}

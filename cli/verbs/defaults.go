@@ -45,9 +45,9 @@ its StorageClass.`
 		defer cancel()
 		var d api.Defaults
 		if unset["replicas"] || *replicas > 0 {
-			d, err = post[api.Defaults](ctx, a, api.PathDefaults, api.DefaultsSet{Replicas: replicas})
+			d, err = call(ctx, a, api.RouteSetDefaults, api.DefaultsSet{Replicas: replicas})
 		} else {
-			d, err = get[api.Defaults](ctx, a, api.PathDefaults)
+			d, err = get(ctx, a, api.RouteGetDefaults)
 		}
 		if err != nil {
 			return err

@@ -3,7 +3,6 @@ package verbs
 import (
 	"context"
 	"fmt"
-	"net/url"
 
 	"github.com/google/uuid"
 	"github.com/spf13/cobra"
@@ -12,8 +11,6 @@ import (
 	"github.com/blockhouse-san/blockhouse/cli/size"
 	"github.com/blockhouse-san/blockhouse/internal/advice"
 )
-
-func deletedPath(name string) string { return api.PathDeleted + "/" + url.PathEscape(name) }
 
 func deletedView() view[api.DeletedVolume] {
 	return view[api.DeletedVolume]{
@@ -43,15 +40,11 @@ func (a *app) volumeDeleteCmd() *cobra.Command {
 		if err := a.confirm(ctx, ask); err != nil {
 			return err
 		}
-		path := volumePath(args[0])
-		if now {
-			path += "?now=1"
-		}
-		d, err := a.delete(ctx, path)
+		d, err := call(ctx, a, api.RouteDeleteVolume, api.VolumeDelete{Name: args[0], Now: now})
 		// A repeated command must not continue with an earlier volume of the same name.
 		erasesDeleted := now && (!isOn(c, ifExists) || uuid.Validate(args[0]) == nil)
 		if erasesDeleted && err != nil && api.AsError(err).Code == api.CodeNotFound {
-			d, err = a.delete(ctx, deletedPath(args[0]))
+			d, err = call(ctx, a, api.RoutePurgeVolume, api.ByName{Name: args[0]})
 		}
 		if err != nil {
 			return err
@@ -82,14 +75,14 @@ LUN. To create one, run "clusteradm lun create NAME --target TARGET".
 If several deleted volumes have the same name, specify the UUID that "clusteradm
 volume list --deleted" shows.`
 	c.Flags().StringVar(&req.As, "as", "", "restore the volume under this name")
-	c.ValidArgsFunction = complete(a, api.PathDeleted, func(v api.DeletedVolume) string { return v.Name })
+	c.ValidArgsFunction = complete(a, api.RouteListDeletedVolumes, func(v api.DeletedVolume) string { return v.Name })
 	return c
 }
 
 // undelete restores the deleted volume with a name or a UUID. as is its new name, or empty.
 func (a *app) undelete(ctx context.Context, name, as string) error {
 	req := api.VolumeUndelete{As: as, RequestID: uuid.NewString()}
-	v, err := postInTime[api.Volume](ctx, a, deletedPath(name)+"/undelete", req)
+	v, err := callInTime(ctx, a, api.RouteUndeleteVolume, withName(name, req))
 	if err != nil {
 		return err
 	}

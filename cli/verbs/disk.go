@@ -3,7 +3,6 @@ package verbs
 import (
 	"context"
 	"fmt"
-	"net/url"
 	"os"
 	"slices"
 	"strings"
@@ -46,7 +45,7 @@ func either(b bool, yes, no string) string {
 
 func (a *app) diskCmd() *cobra.Command {
 	list := a.listVerb("list", "List the volumes that are attached to each host", func(ctx context.Context, _ []string) error {
-		l, err := getList[api.Disk](ctx, a, api.PathDisks)
+		l, err := getList(ctx, a, api.RouteListDisks)
 		if err != nil {
 			return err
 		}
@@ -156,7 +155,7 @@ else.`
 	f.StringVar(&token, "token", "", "authenticate with this file from \"host token create\", on a host that is not a node")
 	f.StringVar(&other, "print", "", "attach the volume to the named host instead, and print a setup script for that host")
 	f.BoolVar(&all, "all", false, "reattach all disks that this host had before it rebooted")
-	c.ValidArgsFunction = complete(a, api.PathVolumes, func(v api.Volume) string { return v.Name })
+	c.ValidArgsFunction = complete(a, api.RouteListVolumes, func(v api.Volume) string { return v.Name })
 	return c
 }
 
@@ -167,14 +166,14 @@ func (a *app) printScript(ctx context.Context, host, volume string, w *hostdisk.
 	if !document {
 		// Release 0.2.0 has neither this route nor tenants. The next request reports any other
 		// error.
-		self, err := get[api.Self](ctx, a, api.PathSelf)
+		self, err := get(ctx, a, api.RouteGetSelf)
 		if err == nil && self.Principal.Kind == api.KindTenant {
 			return api.Errorf(api.CodeDenied, "ask an operator for the script, or add -o json to attach the volume without one",
 				"print a script for %s: a tenant does not receive the CHAP secret that the script needs", host).
 				WithReason(api.ReasonRole)
 		}
 	}
-	g, err := post[api.DiskGrant](ctx, a, api.PathDisks,
+	g, err := call(ctx, a, api.RouteAttachDisk,
 		api.DiskAttach{Volume: volume, Host: host, Shared: w.Shared, ReadOnly: w.ReadOnly})
 	if err != nil {
 		return err
@@ -306,7 +305,7 @@ func (a *app) diskDetachCmd() *cobra.Command {
 					" and lose the data that the host has not written yet"); err != nil {
 					return err
 				}
-				d, err := a.delete(ctx, api.PathDisks+"/"+url.PathEscape(args[0])+"/"+url.PathEscape(from))
+				d, err := call(ctx, a, api.RouteDetachDisk, api.DiskDetach{Volume: args[0], Host: from})
 				if err != nil {
 					return err
 				}
@@ -339,7 +338,7 @@ revoke that host's access first.`
 		"detach the disk even if it is in use or has no path left; unwritten data is lost")
 	c.Flags().StringVar(&token, "token", "", "authenticate with this file from \"host token create\"")
 	c.Flags().StringVar(&from, "host", "", "detach the volume from the named host, which is down, instead of from this host")
-	c.ValidArgsFunction = complete(a, api.PathDisks, func(d api.Disk) string { return d.Volume })
+	c.ValidArgsFunction = complete(a, api.RouteListDisks, func(d api.Disk) string { return d.Volume })
 	return c
 }
 

@@ -8,7 +8,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net/url"
 	"slices"
 	"time"
 
@@ -58,7 +57,7 @@ func holdDisk(ctx context.Context, cl *api.Client, volume string, shared bool) (
 		}
 		h.request.After = before.Process
 	}
-	if h.grant, err = api.Post[api.DiskGrant](ctx, cl, api.PathDisks, h.request); err == nil && h.claim == nil {
+	if h.grant, err = api.Call(ctx, cl, api.RouteAttachDisk, h.request); err == nil && h.claim == nil {
 		if h.claim, err = claimDisk(&h.grant); err != nil {
 			return nil, h.detach(ctx, err)
 		}
@@ -73,7 +72,7 @@ func holdDisk(ctx context.Context, cl *api.Client, volume string, shared bool) (
 // currentGrant returns the grant of the process on this host that holds a volume, or nil if there
 // is none. That process may be dead.
 func currentGrant(ctx context.Context, cl *api.Client, volume string) (*api.DiskGrant, error) {
-	g, err := api.Post[api.DiskGrant](ctx, cl, api.PathDisks, api.DiskAttach{Volume: volume, Held: true})
+	g, err := api.Call(ctx, cl, api.RouteAttachDisk, api.DiskAttach{Volume: volume, Held: true})
 	if isNotAttached(err) || err == nil && g.Process == "" {
 		return nil, nil
 	}
@@ -146,7 +145,7 @@ func pathsTo(g *api.DiskGrant) (out []multipath.Target) {
 func (h *heldDisk) checkGrant(ctx context.Context) ([]multipath.Target, error) {
 	ctx, cancel := context.WithTimeout(ctx, grantCheckTimeout)
 	defer cancel()
-	g, err := api.Post[api.DiskGrant](ctx, h.cl, api.PathDisks,
+	g, err := api.Call(ctx, h.cl, api.RouteAttachDisk,
 		api.DiskAttach{Volume: h.request.Volume, Held: true, Process: h.request.Process})
 	switch {
 	case isNotAttached(err):
@@ -195,7 +194,7 @@ func (h *heldDisk) shareIfClustered(ctx context.Context, disk interface {
 		return nil
 	}
 	h.request.GFS2 = true
-	_, err := api.Post[api.DiskGrant](ctx, h.cl, api.PathDisks, h.request)
+	_, err := api.Call(ctx, h.cl, api.RouteAttachDisk, h.request)
 	return err
 }
 
@@ -246,7 +245,7 @@ func (h *heldDisk) detachInterruptibly(hurry context.Context, err error) error {
 
 // detachServed detaches a volume that a process on this host holds.
 func detachServed(ctx context.Context, cl *api.Client, volume, process string) error {
-	_, err := api.Delete(ctx, cl, api.PathDisks+"/"+url.PathEscape(volume)+"/-?process="+process)
+	_, err := api.Call(ctx, cl, api.RouteDetachDisk, api.DiskDetach{Volume: volume, Host: "-", Process: process})
 	if isNotAttached(err) {
 		return nil
 	}

@@ -120,7 +120,7 @@ hosts from using the LUN at the same time.`
 	f.BoolVar(&o.ReadOnly, "read-only", false, "export the volume read-only")
 	f.BoolVar(&shared, "shared", false, "allow other hosts to attach the volume at the same time")
 	f.StringVar(&token, "token", "", "authenticate with this file from \"host token create\", on a host that is not a node")
-	c.ValidArgsFunction = complete(a, api.PathVolumes, func(v api.Volume) string { return v.Name })
+	c.ValidArgsFunction = complete(a, api.RouteListVolumes, func(v api.Volume) string { return v.Name })
 	return c
 }
 

@@ -32,7 +32,7 @@ func writeAPI(w io.Writer) error {
 	var b strings.Builder
 	b.WriteString("# The HTTP API\n\nThe API uses JSON. Each node serves it on a Unix socket, " +
 		"and with mutual TLS on port 7420:\n\n")
-	fmt.Fprintf(&b, "```\ncurl --unix-socket %s http://clusterd%s\n```\n\n", DefaultSocket, api.PathStatus)
+	fmt.Fprintf(&b, "```\ncurl --unix-socket %s http://clusterd%s\n```\n\n", DefaultSocket, api.RouteGetStatus.Path)
 	b.WriteString("Package `api` defines the request and response types. `clusteradm -o json` prints the same documents.\n" +
 		"Every route that returns a List can [filter, sort and page](queries.md#filtering-sorting-and-paging) it.\n" +
 		"A node [validates the query](queries.md#query-parameters) before it changes anything.\n\n")

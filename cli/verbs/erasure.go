@@ -29,7 +29,7 @@ func (a *app) listErasures(ctx context.Context, _ []string) error {
 	if a.format == "name" {
 		return usagef("", "erasure list: -o name is not supported by this command")
 	}
-	list, err := get[api.Erasures](ctx, a, api.PathErasures)
+	list, err := get(ctx, a, api.RouteGetErasures)
 	if err != nil {
 		return err
 	}
@@ -45,7 +45,7 @@ func (a *app) listErasures(ctx context.Context, _ []string) error {
 
 // resumeErasure limits each request by itself, so that the question has no time limit.
 func (a *app) resumeErasure(ctx context.Context) error {
-	list, err := getInTime[api.Erasures](ctx, a, api.PathErasures)
+	list, err := getInTime(ctx, a, api.RouteGetErasures)
 	if err != nil {
 		return err
 	}
@@ -59,7 +59,7 @@ func (a *app) resumeErasure(ctx context.Context) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, a.timeout)
 	defer cancel()
-	d, err := post[api.Done](ctx, a, api.PathErasures+"/resume", api.ErasureResume{Plan: list.Plan})
+	d, err := call(ctx, a, api.RouteResumeErasure, api.ErasureResume{Plan: list.Plan})
 	if err != nil {
 		return err
 	}

@@ -60,7 +60,7 @@ can be spread over several nodes. --all-nodes merges the events of all nodes.`
 
 // printEventHistory prints the events of all nodes, and warns about each node that is missing.
 func (a *app) printEventHistory(ctx context.Context, cl *api.Client) error {
-	history, err := api.Get[api.EventHistory](ctx, cl, api.PathEventHistory)
+	history, err := api.Call(ctx, cl, api.RouteGetEventHistory, api.EventHistoryQuery{})
 	if err != nil {
 		return err
 	}

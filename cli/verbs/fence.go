@@ -56,14 +56,14 @@ func fenceEventView() view[api.FenceEvent] {
 
 func (a *app) fenceCmd() *cobra.Command {
 	list := a.listVerb("list", "List the nodes whose fencing is not confirmed yet", func(ctx context.Context, _ []string) error {
-		l, err := getList[api.Fence](ctx, a, api.PathFence)
+		l, err := getList(ctx, a, api.RouteListFences)
 		if err != nil {
 			return err
 		}
 		return printList(a, l, a.fenceView())
 	})
 	history := a.listVerb("history", "List all past fencing events", func(ctx context.Context, _ []string) error {
-		l, err := getList[api.FenceEvent](ctx, a, api.PathFenceHistory)
+		l, err := getList(ctx, a, api.RouteListFenceHistory)
 		if err != nil {
 			return err
 		}

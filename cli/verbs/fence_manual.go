@@ -68,7 +68,7 @@ On a terminal, the command shows a warning and requires you to type
 	f.StringVarP(&k.node, "node", "n", "", "node to confirm, as in fence_ack_manual -n NODE")
 	f.StringVar(&k.reset, "yes-i-reset-it", "", "confirm without a prompt; the value must be the node's name")
 	f.StringVar(&k.reason, "reason", "", "describe how you reset the node, for the fence history")
-	c.ValidArgsFunction = complete(a, api.PathFence, func(f api.Fence) string { return f.Node })
+	c.ValidArgsFunction = complete(a, api.RouteListFences, func(f api.Fence) string { return f.Node })
 	return c
 }
 
@@ -97,7 +97,7 @@ func (a *app) runAck(ctx context.Context, k ack) error {
 	}
 	cctx, cancel := context.WithTimeout(ctx, a.timeout)
 	defer cancel()
-	d, err := post[api.Done](cctx, a, api.PathFenceAck,
+	d, err := call(cctx, a, api.RouteConfirmFence,
 		api.FenceAck{Node: k.node, Epoch: f.Epoch, Operator: operator(a.Env), Reason: k.reason, Confirm: confirm})
 	if err != nil {
 		return err
@@ -114,13 +114,13 @@ func (a *app) runAck(ctx context.Context, k ack) error {
 func (a *app) openFence(ctx context.Context, k *ack) (api.Fence, error) {
 	ctx, cancel := context.WithTimeout(ctx, a.timeout)
 	defer cancel()
-	l, err := get[api.List[api.Fence]](ctx, a, api.PathFence)
+	l, err := get(ctx, a, api.RouteListFences)
 	if err != nil {
 		return api.Fence{}, err
 	}
 	var nodes []api.Node
 	if k.addr != "" {
-		nl, err := get[api.List[api.Node]](ctx, a, api.PathNodes)
+		nl, err := get(ctx, a, api.RouteListNodes)
 		if err != nil {
 			return api.Fence{}, err
 		}
@@ -149,7 +149,7 @@ func (a *app) openFence(ctx context.Context, k *ack) (api.Fence, error) {
 // storage but may not be known to be dead, in which case a manual confirmation still has an effect.
 // clusterd decides that.
 func (a *app) fencedNode(ctx context.Context, node string) (api.Fence, bool) {
-	nl, err := get[api.List[api.Node]](ctx, a, api.PathNodes)
+	nl, err := get(ctx, a, api.RouteListNodes)
 	if err != nil {
 		return api.Fence{}, false
 	}
@@ -164,7 +164,7 @@ func (a *app) fencedNode(ctx context.Context, node string) (api.Fence, bool) {
 // noFence returns an error that explains why there is nothing to confirm and what to run instead.
 func (a *app) noFence(ctx context.Context, k *ack, open []api.Fence) error {
 	why, next := "", "clusteradm status"
-	if nl, err := get[api.List[api.Node]](ctx, a, api.PathNodes); err == nil {
+	if nl, err := get(ctx, a, api.RouteListNodes); err == nil {
 		why, next = "; the node does not exist", "clusteradm node list"
 		for _, n := range nl.Items {
 			if n.Name == k.node {

@@ -15,7 +15,7 @@ func (a *app) fenceUnfenceCmd() *cobra.Command {
 			if len(args) == 1 {
 				q.Node = args[0]
 			}
-			t, err := post[api.FenceTested](ctx, a, api.PathFenceUnfence, q)
+			t, err := call(ctx, a, api.RouteUnfence, q)
 			if err != nil {
 				return err
 			}
@@ -44,6 +44,6 @@ reservations.
 Nodes unfence themselves when they start. After you add or change such a device,
 run this command on every node before any node uses the disks. The first node
 that is unfenced locks the other nodes out until they are unfenced too.`
-	c.ValidArgsFunction = complete(a, api.PathNodes, func(n api.Node) string { return n.Name })
+	c.ValidArgsFunction = complete(a, api.RouteListNodes, func(n api.Node) string { return n.Name })
 	return c
 }

@@ -2,7 +2,6 @@ package verbs
 
 import (
 	"context"
-	"net/url"
 	"slices"
 	"strconv"
 	"strings"
@@ -102,7 +101,7 @@ func (a *app) fenceDeviceCmd() *cobra.Command {
 		timeout           time.Duration
 		replace           bool
 	)
-	devices := complete(a, api.PathFenceDevices, func(d api.FenceDevice) string { return d.Name })
+	devices := complete(a, api.RouteListFenceDevices, func(d api.FenceDevice) string { return d.Name })
 	add := a.verb("add NAME AGENT", "Add a fence device", func(ctx context.Context, args []string) error {
 		const cmd = "fence device add"
 		q := api.FenceDeviceSet{Name: args[0], Agent: args[1], Params: map[string]string{}, Executors: from,
@@ -134,14 +133,14 @@ func (a *app) fenceDeviceCmd() *cobra.Command {
 				q.Secret = append(q.Secret, k)
 			}
 		}
-		d, err := post[api.FenceDevice](ctx, a, api.PathFenceDevices, q)
+		d, err := call(ctx, a, api.RouteSetFenceDevice, q)
 		if err != nil && len(q.Secret) > 0 && strings.Contains(err.Error(), `unknown field "secret"`) {
 			// The leader runs release 0.2.0, which accepted this command before the upgrade began.
 			a.warn("the leader runs an older version that stores and shows these options in plain text: " +
 				strings.Join(q.Secret, ", ") +
 				"; repeat the command with --replace after the upgrade")
 			q.Secret = nil
-			d, err = post[api.FenceDevice](ctx, a, api.PathFenceDevices, q)
+			d, err = call(ctx, a, api.RouteSetFenceDevice, q)
 		}
 		if err != nil {
 			return err
@@ -163,14 +162,14 @@ fence method set".`
 	f.DurationVar(&timeout, "timeout", 0, "time limit for one action of the agent (default 60s)")
 	f.BoolVar(&replace, "replace", false, "replace an existing device with the same name")
 	list := a.listVerb("list", "List the fence devices", func(ctx context.Context, _ []string) error {
-		l, err := getList[api.FenceDevice](ctx, a, api.PathFenceDevices)
+		l, err := getList(ctx, a, api.RouteListFenceDevices)
 		if err != nil {
 			return err
 		}
 		return printList(a, l, fenceDeviceView())
 	})
 	rm := a.verb("rm NAME", "Remove a fence device", func(ctx context.Context, args []string) error {
-		d, err := a.delete(ctx, api.PathFenceDevices+"/"+url.PathEscape(args[0]))
+		d, err := call(ctx, a, api.RouteDeleteFenceDevice, api.ByName{Name: args[0]})
 		if err != nil {
 			return err
 		}
@@ -183,7 +182,7 @@ fence method set".`
 
 func (a *app) fenceMethodCmd() *cobra.Command {
 	var off bool
-	nodes := complete(a, api.PathNodes, func(n api.Node) string { return n.Name })
+	nodes := complete(a, api.RouteListNodes, func(n api.Node) string { return n.Name })
 	set := a.verb("set NODE METHOD...", "Set the fence methods of a node", func(ctx context.Context, args []string) error {
 		q := api.FenceMethods{Node: args[0], Off: off}
 		for _, s := range args[1:] {
@@ -193,7 +192,7 @@ func (a *app) fenceMethodCmd() *cobra.Command {
 			}
 			q.Methods = append(q.Methods, m)
 		}
-		m, err := post[api.FenceMethods](ctx, a, api.PathFenceMethods, q)
+		m, err := call(ctx, a, api.RouteSetFenceMethods, q)
 		if err != nil {
 			return err
 		}
@@ -211,14 +210,14 @@ pdu=pdu1:4,pdu2:4. Both outlets are turned off before either is turned on again.
 	set.Args = cobra.MinimumNArgs(2)
 	set.Flags().BoolVar(&off, "off", false, "leave the node powered off after fencing instead of restarting it")
 	list := a.listVerb("list", "List the fence methods of each node", func(ctx context.Context, _ []string) error {
-		l, err := getList[api.FenceMethods](ctx, a, api.PathFenceMethods)
+		l, err := getList(ctx, a, api.RouteListFenceMethods)
 		if err != nil {
 			return err
 		}
 		return printList(a, l, fenceMethodsView())
 	})
 	wipe := a.verb("clear NODE", "Remove all fence methods of a node", func(ctx context.Context, args []string) error {
-		m, err := post[api.FenceMethods](ctx, a, api.PathFenceMethods, api.FenceMethods{Node: args[0]})
+		m, err := call(ctx, a, api.RouteSetFenceMethods, api.FenceMethods{Node: args[0]})
 		if err != nil {
 			return err
 		}
@@ -249,7 +248,7 @@ func (a *app) fenceRunCmd() *cobra.Command {
 	var confirm, reason string
 	var keep bool
 	c := a.verb("run NODE", "Evict a running node and fence it", func(ctx context.Context, args []string) error {
-		d, err := post[api.Done](ctx, a, api.PathFenceRun,
+		d, err := call(ctx, a, api.RouteRunFence,
 			api.FenceRun{Node: args[0], Reason: reason, Confirm: confirm, KeepOut: keep, Operator: operator(a.Env)})
 		if err != nil {
 			return err
@@ -266,14 +265,14 @@ node can rejoin only after "clusteradm fence unfence NODE".`
 	c.Flags().StringVar(&confirm, "confirm", "", "confirm the action; the value must be the node's name")
 	c.Flags().StringVar(&reason, "reason", "", "record this reason in the fence history")
 	c.Flags().BoolVar(&keep, "keep-out", false, "prevent the node from rejoining until \"fence unfence\"")
-	c.ValidArgsFunction = complete(a, api.PathNodes, func(n api.Node) string { return n.Name })
+	c.ValidArgsFunction = complete(a, api.RouteListNodes, func(n api.Node) string { return n.Name })
 	return c
 }
 
 func (a *app) fenceTestCmd() *cobra.Command {
 	c := a.verb("test NODE", "Test the fence devices of a node without fencing it",
 		func(ctx context.Context, args []string) error {
-			t, err := post[api.FenceTested](ctx, a, api.PathFenceTest, api.FenceTest{Node: args[0]})
+			t, err := call(ctx, a, api.RouteTestFence, api.FenceTest{Node: args[0]})
 			if err != nil {
 				return err
 			}
@@ -287,7 +286,7 @@ func (a *app) fenceTestCmd() *cobra.Command {
 			}
 			return nil
 		})
-	c.ValidArgsFunction = complete(a, api.PathNodes, func(n api.Node) string { return n.Name })
+	c.ValidArgsFunction = complete(a, api.RouteListNodes, func(n api.Node) string { return n.Name })
 	return c
 }
 

@@ -62,7 +62,7 @@ func (a *app) forceQuorum(ctx context.Context, name string, r restoreArgs) error
 	}
 	pctx, cancel := context.WithTimeout(ctx, a.timeout)
 	defer cancel()
-	p, err := get[api.ForcePlan](pctx, a, api.PathForce)
+	p, err := get(pctx, a, api.RoutePlanForcedQuorum)
 	if err != nil {
 		return err
 	}
@@ -77,7 +77,7 @@ func (a *app) forceQuorum(ctx context.Context, name string, r restoreArgs) error
 	}
 	fctx, cancel := context.WithTimeout(ctx, a.timeout)
 	defer cancel()
-	d, err := post[api.Done](fctx, a, api.PathForce,
+	d, err := call(fctx, a, api.RouteForceQuorum,
 		api.Force{Lost: p.Lost, Confirm: confirm, Operator: operator(a.Env), Reason: r.reason,
 			RollbackOptions: r.options})
 	if err != nil {

@@ -26,7 +26,8 @@ func (a *app) fsAdoptCmd() (c *cobra.Command) {
 			case c.Flags().Changed("hosts") && len(q.Hosts) == 0:
 				return usagef(help, "fs adopt: --hosts is empty: name the nodes, or omit the flag to use all hosts")
 			}
-			f, err := a.changeFS(ctx, fsPath(args[0])+"/adopt", q, fsGoal{pending: notMountedYet, ready: true})
+			adopt := api.RouteAdoptFilesystem.With(withName(args[0], q))
+			f, err := a.changeFS(ctx, adopt, fsGoal{pending: notMountedYet, ready: true})
 			switch {
 			case err == nil:
 				return printOne(a, f, managedFSView())
@@ -55,7 +56,7 @@ It is safe to repeat the command after an interruption.`
 	f.StringVar(&q.Mount, "mount", "", "mount the filesystem on this directory, which must be empty or missing")
 	f.StringSliceVar(&q.Hosts, "hosts", nil, "mount the filesystem on these nodes (default: all nodes with the host role)")
 	f.StringVar(&q.Options, "options", "noatime", "mount options, such as noatime,acl,quota=on")
-	c.ValidArgsFunction = complete(a, api.PathVolumes, func(v api.Volume) string { return v.Name })
+	c.ValidArgsFunction = complete(a, api.RouteListVolumes, func(v api.Volume) string { return v.Name })
 	return a.withLongTimeout(c)
 }
 

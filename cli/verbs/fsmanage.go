@@ -5,7 +5,6 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"net/url"
 	"slices"
 	"strconv"
 	"strings"
@@ -28,8 +27,6 @@ func init() {
 
 // fsPollInterval is how often a command checks the progress of a filesystem.
 const fsPollInterval = 500 * time.Millisecond
-
-func fsPath(name string) string { return api.PathManagedFilesystems + "/" + url.PathEscape(name) }
 
 func managedFSView() view[api.ManagedFilesystem] {
 	type fs = api.ManagedFilesystem
@@ -89,7 +86,7 @@ func describeFSHost(h api.FilesystemHost) string {
 // fsVerb returns a command whose first argument names a managed filesystem.
 func (a *app) fsVerb(use, short string, run func(ctx context.Context, args []string) error) *cobra.Command {
 	c := a.verb(use, short, run)
-	c.ValidArgsFunction = complete(a, api.PathManagedFilesystems, func(f api.ManagedFilesystem) string { return f.Name })
+	c.ValidArgsFunction = complete(a, api.RouteListManagedFilesystems, func(f api.ManagedFilesystem) string { return f.Name })
 	return c
 }
 
@@ -122,9 +119,9 @@ func (g fsGoal) check(f api.ManagedFilesystem) (waiting []string, err error) {
 	return waiting, nil
 }
 
-// changeFS posts a change of a filesystem and waits until the goal is reached.
-func (a *app) changeFS(ctx context.Context, path string, request any, goal fsGoal) (api.ManagedFilesystem, error) {
-	f, err := post[api.ManagedFilesystem](ctx, a, path, request)
+// changeFS sends a change of a filesystem and waits until the goal is reached.
+func (a *app) changeFS(ctx context.Context, request api.Request[api.ManagedFilesystem], goal fsGoal) (api.ManagedFilesystem, error) {
+	f, err := send(ctx, a, request)
 	if err != nil {
 		return f, err
 	}
@@ -149,7 +146,8 @@ func (a *app) awaitFS(ctx context.Context, f api.ManagedFilesystem, goal fsGoal)
 	}
 	ok, err := reached(f)
 	if !ok && err == nil {
-		_, err = poll.Until(ctx, poll.Loop{Interval: fsPollInterval}, reader[api.ManagedFilesystem](a, fsPath(f.Name)), reached)
+		read := api.RouteGetFilesystem.With(api.ByName{Name: f.Name})
+_, err = poll.Until(ctx, poll.Loop{Interval: fsPollInterval}, reader(a, read), reached)
 	}
 	if poll.AsExpired(err) != nil {
 		err = api.Errorf(api.CodeTimeout, "repeat the command, or run "+advice.Run("fs show %s", f.Name),
@@ -159,8 +157,8 @@ func (a *app) awaitFS(ctx context.Context, f api.ManagedFilesystem, goal fsGoal)
 }
 
 // changeAndShowFS is like changeFS, and prints the resulting filesystem.
-func (a *app) changeAndShowFS(ctx context.Context, path string, request any, goal fsGoal) error {
-	f, err := a.changeFS(ctx, path, request, goal)
+func (a *app) changeAndShowFS(ctx context.Context, request api.Request[api.ManagedFilesystem], goal fsGoal) error {
+	f, err := a.changeFS(ctx, request, goal)
 	if err != nil {
 		return err
 	}
@@ -191,7 +189,7 @@ func (a *app) fsCreateCmd() *cobra.Command {
 		if c.Flags().Changed("reserve") {
 			q.Reserved = &reserve
 		}
-		f, err := a.changeFS(ctx, api.PathManagedFilesystems, q, fsGoal{pending: notMountedYet, ready: true})
+		f, err := a.changeFS(ctx, api.RouteCreateFilesystem.With(q), fsGoal{pending: notMountedYet, ready: true})
 		if err != nil {
 			return err
 		}
@@ -224,7 +222,7 @@ an existing volume, and it is safe to repeat after an interruption.`
 
 func (a *app) fsListCmd() *cobra.Command {
 	return a.listVerb("list", "List the managed filesystems", func(ctx context.Context, _ []string) error {
-		l, err := getList[api.ManagedFilesystem](ctx, a, api.PathManagedFilesystems)
+		l, err := getList(ctx, a, api.RouteListManagedFilesystems)
 		if err != nil {
 			return err
 		}
@@ -234,7 +232,7 @@ func (a *app) fsListCmd() *cobra.Command {
 
 func (a *app) fsShowCmd() *cobra.Command {
 	return a.fsVerb("show NAME", "Show a filesystem and its state on each host", func(ctx context.Context, args []string) error {
-		f, err := get[api.ManagedFilesystem](ctx, a, fsPath(args[0]))
+		f, err := call(ctx, a, api.RouteGetFilesystem, api.ByName{Name: args[0]})
 		if err != nil {
 			return err
 		}
@@ -248,7 +246,8 @@ func (a *app) fsGrowCmd() *cobra.Command {
 		if sz == 0 {
 			return usagef("clusteradm fs grow --help", "fs grow: --size is required")
 		}
-		return a.changeAndShowFS(ctx, fsPath(args[0])+"/grow", api.FilesystemGrow{Size: int64(sz)}, fsGoal{ready: true})
+		q := withName(args[0], api.FilesystemGrow{Size: int64(sz)})
+		return a.changeAndShowFS(ctx, api.RouteGrowFilesystem.With(q), fsGoal{ready: true})
 	})
 	c.Long = `Grow the volume of a filesystem, wait until every host sees the new size, and
 grow the filesystem while it stays mounted. GFS2 cannot shrink.`
@@ -261,8 +260,8 @@ func (a *app) fsHostCmd() *cobra.Command {
 	add := a.fsVerb("add NAME NODE", "Mount a filesystem on a node, now and after every boot",
 		func(ctx context.Context, args []string) error {
 			pending := func(h api.FilesystemHost) bool { return h.Node == args[1] && notMountedYet(h) }
-			return a.changeAndShowFS(ctx, fsPath(args[0])+"/hosts", api.FilesystemHostChange{Add: args[1]},
-				fsGoal{pending: pending})
+			q := withName(args[0], api.FilesystemHostChange{Add: args[1]})
+			return a.changeAndShowFS(ctx, api.RouteChangeFilesystemHost.With(q), fsGoal{pending: pending})
 		})
 	add.Long = `Mount a filesystem on a node, now and after every boot. The command adds a
 journal if no spare one is left. The node then waits until each other host has
@@ -271,8 +270,8 @@ host, the command mounts the filesystem again if it was unmounted.`
 	remove := a.fsVerb("remove NAME NODE", "Unmount a filesystem on a node and detach its disk",
 		func(ctx context.Context, args []string) error {
 			pending := func(h api.FilesystemHost) bool { return h.Node == args[1] }
-			return a.changeAndShowFS(ctx, fsPath(args[0])+"/hosts", api.FilesystemHostChange{Remove: args[1]},
-				fsGoal{pending: pending})
+			q := withName(args[0], api.FilesystemHostChange{Remove: args[1]})
+			return a.changeAndShowFS(ctx, api.RouteChangeFilesystemHost.With(q), fsGoal{pending: pending})
 		})
 	remove.Long = `Unmount a filesystem on a node and detach its disk. The unmount is never forced,
 so stop the processes that use the filesystem first. The node's journal remains
@@ -285,8 +284,7 @@ func (a *app) fsRemoveCmd() *cobra.Command {
 	var q api.FilesystemRetire
 	c := a.fsVerb("remove NAME", "Unmount a filesystem on all hosts and delete its volume",
 		func(ctx context.Context, args []string) error {
-			path := fsPath(args[0])
-			f, err := get[api.ManagedFilesystem](ctx, a, path)
+			f, err := call(ctx, a, api.RouteGetFilesystem, api.ByName{Name: args[0]})
 			if err != nil {
 				return err
 			}
@@ -312,8 +310,9 @@ A logical volume is always kept, because its deletion could not be undone.`
 // removeFS waits until all hosts have unmounted a filesystem, and removes it.
 func (a *app) removeFS(ctx context.Context, name string, q api.FilesystemRetire) (api.Done, error) {
 	all := func(api.FilesystemHost) bool { return true }
-	if _, err := a.changeFS(ctx, fsPath(name)+"/retire", q, fsGoal{pending: all}); err != nil {
+	retire := api.RouteRetireFilesystem.With(withName(name, q))
+	if _, err := a.changeFS(ctx, retire, fsGoal{pending: all}); err != nil {
 		return api.Done{}, err
 	}
-	return a.delete(ctx, fsPath(name))
+	return call(ctx, a, api.RouteRemoveFilesystem, api.ByName{Name: name})
 }

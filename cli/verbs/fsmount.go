@@ -46,7 +46,7 @@ func (a *app) fsStatusCmd() *cobra.Command {
 		},
 	}
 	c := a.listVerb("status", "List the shared GFS2 filesystems that are mounted", func(ctx context.Context, _ []string) error {
-		l, err := getList[api.Filesystem](ctx, a, api.PathFilesystems)
+		l, err := getList(ctx, a, api.RouteListFilesystems)
 		if err != nil {
 			return err
 		}
@@ -86,7 +86,7 @@ func (a *app) fsResumeCmd() *cobra.Command {
 		if err := a.confirm(ctx, "let the hosts mount "+args[0]+" again, which crashes them if the error is still there"); err != nil {
 			return err
 		}
-		done, err := post[api.Done](ctx, a, api.PathFilesystemResume, api.FilesystemResume{Name: args[0]})
+		done, err := call(ctx, a, api.RouteResumeFilesystem, api.FilesystemResume{Name: args[0]})
 		if err != nil {
 			return err
 		}

@@ -3,7 +3,6 @@ package verbs
 import (
 	"context"
 	"fmt"
-	"net/url"
 	"slices"
 	"time"
 
@@ -26,11 +25,8 @@ func (a *app) historyCmd() *cobra.Command {
 	)
 	const short = "Show past latency, IOPS, throughput, capacity and failovers"
 	c = a.verb("history", short, func(ctx context.Context, _ []string) error {
-		q := url.Values{"range": {period}}
 		for flag, name := range map[string]string{"volume": volume, "node": node} {
-			if name != "" {
-				q.Set(flag, name)
-			} else if c.Flags().Changed(flag) {
+			if name == "" && c.Flags().Changed(flag) {
 				return usagef("", "history: --%s needs a name", flag)
 			}
 		}
@@ -45,7 +41,7 @@ func (a *app) historyCmd() *cobra.Command {
 		case document && (failovers || c.Flags().Changed("limit")):
 			return usagef("", "history: -o %s prints the whole range with its failovers; omit --limit and --failovers", a.format)
 		}
-		h, err := get[api.History](ctx, a, api.PathHistory+"?"+q.Encode())
+		h, err := call(ctx, a, api.RouteGetHistory, api.HistoryQuery{Volume: volume, Node: node, Range: api.HistoryRange(period)})
 		switch {
 		case err != nil:
 			return err
@@ -80,8 +76,8 @@ any node, and without quorum.`
 	f.BoolVar(&failovers, "failovers", false, "list the changes of primary and their pauses")
 	onlyOnce(c, "volume", "node", "range")
 	_ = c.RegisterFlagCompletionFunc("range", cobra.FixedCompletions(historyRanges, cobra.ShellCompDirectiveNoFileComp))
-	_ = c.RegisterFlagCompletionFunc("volume", complete(a, api.PathVolumes, func(v api.Volume) string { return v.Name }))
-	_ = c.RegisterFlagCompletionFunc("node", complete(a, api.PathNodes, func(n api.Node) string { return n.Name }))
+	_ = c.RegisterFlagCompletionFunc("volume", complete(a, api.RouteListVolumes, func(v api.Volume) string { return v.Name }))
+	_ = c.RegisterFlagCompletionFunc("node", complete(a, api.RouteListNodes, func(n api.Node) string { return n.Name }))
 	return c
 }
 

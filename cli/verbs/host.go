@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"net/url"
 	"os"
 	"path/filepath"
 	"slices"
@@ -62,16 +61,16 @@ func volumeWords(c *cobra.Command, flag string, names []string) (api.Words, erro
 func (a *app) hostCmd() *cobra.Command {
 	list := a.listVerb("list", "List the hosts outside the cluster that may attach disks",
 		func(ctx context.Context, _ []string) error {
-			l, err := getList[api.Host](ctx, a, api.PathHosts)
+			l, err := getList(ctx, a, api.RouteListHosts)
 			if err != nil {
 				return err
 			}
 			return printList(a, l, hostView())
 		})
-	remove := a.deleteVerb("remove NAME", "Remove a host that has no disks, and revoke its token", api.PathHosts, "")
+	remove := a.deleteVerb("remove NAME", "Remove a host that has no disks, and revoke its token", byName(api.RouteRemoveHost))
 	set, revoke := a.hostSetCmd(), a.hostTokenRevokeCmd()
 	for _, c := range []*cobra.Command{remove, set, revoke} {
-		c.ValidArgsFunction = complete(a, api.PathHosts, func(h api.Host) string { return h.Name })
+		c.ValidArgsFunction = complete(a, api.RouteListHosts, func(h api.Host) string { return h.Name })
 	}
 	tokens := a.group(&cobra.Command{Use: "token", Short: "Manage the tokens of hosts"}, a.hostTokenCreateCmd(), revoke)
 	return a.group(&cobra.Command{Use: "host", Short: "Manage the hosts outside the cluster that attach disks"},
@@ -79,7 +78,7 @@ func (a *app) hostCmd() *cobra.Command {
 }
 
 func (a *app) findHost(ctx context.Context, name string) (api.Host, error) {
-	l, err := get[api.List[api.Host]](ctx, a, api.PathHosts)
+	l, err := get(ctx, a, api.RouteListHosts)
 	if err != nil {
 		return api.Host{}, err
 	}
@@ -120,7 +119,7 @@ func (a *app) hostTokenCreateCmd() *cobra.Command {
 				if words != "" {
 					q.Volumes = &words
 				}
-				t, err := post[api.HostToken](ctx, a, api.PathHosts, q)
+				t, err := call(ctx, a, api.RouteCreateHost, q)
 				if err != nil && api.AsError(err).Code == api.CodeTimeout {
 					return t, api.Errorf(api.CodeTimeout, "repeat the command",
 						"%v; the host's previous token may already be invalid", err)
@@ -196,7 +195,7 @@ func (a *app) confirmReplacement(ctx context.Context, host, file string, intende
 // oldSecretsNote returns a note that lists the disks of a host whose CHAP secrets were fetched with
 // its previous token.
 func (a *app) oldSecretsNote(ctx context.Context, host string) string {
-	l, err := get[api.List[api.Disk]](ctx, a, api.PathDisks)
+	l, err := get(ctx, a, api.RouteListDisks)
 	var volumes []string
 	for _, d := range l.Items {
 		if d.Host == host {
@@ -252,7 +251,7 @@ func (a *app) hostSetCmd() *cobra.Command {
 			q.AnyVolume}; len(slices.DeleteFunc(given, func(b bool) bool { return !b })) != 1 {
 			return usagef("clusteradm host set --help", "host set: give exactly one of --volume, --add-volume and --any-volume")
 		}
-		h, err := post[api.Host](ctx, a, api.PathHosts+"/"+url.PathEscape(args[0]), q)
+		h, err := call(ctx, a, api.RouteSetHost, withName(args[0], q))
 		if err != nil {
 			return err
 		}

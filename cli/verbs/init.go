@@ -14,7 +14,7 @@ func (a *app) initCmd() *cobra.Command {
 	var q api.Init
 	c := a.verb("init NAME", "Create a cluster on this host", func(ctx context.Context, args []string) error {
 		q.Cluster = args[0]
-		d, err := post[api.Done](ctx, a, api.PathInit, q)
+		d, err := call(ctx, a, api.RouteInit, q)
 		if err != nil {
 			return err
 		}

@@ -6,9 +6,7 @@ import (
 	"io"
 	"maps"
 	"math"
-	"net/url"
 	"slices"
-	"strconv"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -49,7 +47,7 @@ func (a *app) lunShowCmd() *cobra.Command {
 	var under string
 	show := a.verb("show VOLUME|IQN/LUN [LUN]", "Show a LUN with its reservations and I/O statistics",
 		func(ctx context.Context, args []string) error {
-			l, err := get[api.List[api.LUN]](ctx, a, api.PathLUNs)
+			l, err := get(ctx, a, api.RouteListLUNs)
 			if err != nil {
 				return err
 			}
@@ -57,12 +55,12 @@ func (a *app) lunShowCmd() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			st, err := get[api.Stats](ctx, a, api.PathStats)
+			st, err := call(ctx, a, api.RouteGetStats, api.StatsQuery{})
 			if err != nil {
 				return err
 			}
 			s := lunShown{LUN: shown, Stats: []api.LUNStats{}}
-			rs, err := get[api.List[api.Reservation]](ctx, a, api.PathReservations)
+			rs, err := get(ctx, a, api.RouteListReservations)
 			if err != nil {
 				return err
 			}
@@ -97,7 +95,7 @@ func (a *app) lunShowCmd() *cobra.Command {
 		})
 	show.Flags().StringVar(&under, "target", "", "select the LUN in this target, if the volume has several LUNs")
 	_ = show.RegisterFlagCompletionFunc("target", a.targets())
-	show.ValidArgsFunction = complete(a, api.PathLUNs, lunName)
+	show.ValidArgsFunction = complete(a, api.RouteListLUNs, lunName)
 	return show
 }
 
@@ -108,7 +106,7 @@ func (a *app) sessionShowCmd(v view[api.Session]) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			l, err := get[api.List[api.Session]](ctx, a, api.PathSessions)
+			l, err := call(ctx, a, api.RouteListSessions, api.SessionQuery{})
 			if err != nil {
 				return err
 			}
@@ -133,7 +131,7 @@ func (a *app) sessionShowCmd(v view[api.Session]) *cobra.Command {
 			}
 			return printOne(a, l.Items[i], v)
 		})
-	show.ValidArgsFunction = complete(a, api.PathNodes, func(n api.Node) string { return n.Name })
+	show.ValidArgsFunction = complete(a, api.RouteListNodes, func(n api.Node) string { return n.Name })
 	return show
 }
 
@@ -143,9 +141,4 @@ func parseTSIH(verb, s string) (uint16, error) {
 		return 0, usagef("clusteradm session list -o wide", "%s: invalid TSIH %q: must be between 1 and 65535", verb, s)
 	}
 	return uint16(n), nil
-}
-
-// sessionPath returns the API path for killing a session.
-func sessionPath(node string, tsih uint16) string {
-	return api.PathSessions + "/" + url.PathEscape(node) + "/" + strconv.Itoa(int(tsih))
 }

@@ -4,7 +4,6 @@ import (
 	"context"
 	"math"
 	"net"
-	"net/url"
 	"strconv"
 	"strings"
 
@@ -95,7 +94,7 @@ func isnsRegistrationView() view[api.ISNSRegistration] {
 }
 
 func (a *app) isnsSet(ctx context.Context, q api.ISNSSet, done string) error {
-	d, err := post[api.Done](ctx, a, api.PathISNS, q)
+	d, err := call(ctx, a, api.RouteSetISNS, q)
 	if err != nil {
 		return err
 	}
@@ -105,7 +104,7 @@ func (a *app) isnsSet(ctx context.Context, q api.ISNSSet, done string) error {
 func (a *app) isnsCmd() *cobra.Command {
 	yes, no := true, false
 	show := a.verb("show", "Show the state of the iSNS server on each node", func(ctx context.Context, _ []string) error {
-		l, err := get[api.List[api.ISNSServer]](ctx, a, api.PathISNS)
+		l, err := get(ctx, a, api.RouteListISNSServers)
 		if err != nil {
 			return err
 		}
@@ -127,7 +126,7 @@ control access to its data.`
 		return a.isnsSet(ctx, api.ISNSSet{Enabled: &no}, "the iSNS server is disabled on all nodes")
 	})
 	clients := a.listVerb("clients", "List the registered iSNS clients", func(ctx context.Context, _ []string) error {
-		l, err := getList[api.ISNSClient](ctx, a, api.PathISNSClients)
+		l, err := getList(ctx, a, api.RouteListISNSClients)
 		if err != nil {
 			return err
 		}
@@ -135,7 +134,7 @@ control access to its data.`
 	})
 	remove := a.verb("remove CLIENT", "Remove the registration of an iSNS client",
 		func(ctx context.Context, args []string) error {
-			d, err := a.delete(ctx, api.PathISNSClients+"/"+url.PathEscape(args[0]))
+			d, err := call(ctx, a, api.RouteRemoveISNSClient, api.ByID{ID: args[0]})
 			if err != nil {
 				return err
 			}
@@ -144,12 +143,12 @@ control access to its data.`
 	remove.Long = `Remove the registration of an iSNS client. The client can register again. CLIENT
 is an identifier from "clusteradm isns clients", or the @HASH that "clusteradm
 status" prints for an identifier with special characters.`
-	remove.ValidArgsFunction = complete(a, api.PathISNSClients, func(c api.ISNSClient) string { return c.ID })
+	remove.ValidArgsFunction = complete(a, api.RouteListISNSClients, func(c api.ISNSClient) string { return c.ID })
 	var off bool
 	register := a.verb("register [SERVER[:PORT]]", "Register the cluster's targets with an external iSNS server",
 		func(ctx context.Context, args []string) error {
 			if len(args) == 0 && !off {
-				r, err := get[api.ISNSRegistration](ctx, a, api.PathISNSRegistration)
+				r, err := get(ctx, a, api.RouteGetISNSRegistration)
 				if err != nil {
 					return err
 				}
@@ -167,7 +166,7 @@ status" prints for an identifier with special characters.`
 				}
 				q.Address, q.Port = &host, &port
 			}
-			d, err := post[api.Done](ctx, a, api.PathISNSRegistration, q)
+			d, err := call(ctx, a, api.RouteSetISNSRegistration, q)
 			if err != nil {
 				return err
 			}
@@ -187,7 +186,7 @@ control which initiators may log in.`
 
 func (a *app) isnsControlCmd() *cobra.Command {
 	list := a.listVerb("list", "List the iSNS control nodes", func(ctx context.Context, _ []string) error {
-		l, err := getList[api.ISNSControl](ctx, a, api.PathISNSControl)
+		l, err := getList(ctx, a, api.RouteListISNSControl)
 		if err != nil {
 			return err
 		}
@@ -211,14 +210,14 @@ identified by both its NAME and the ADDRESS or network that it connects from.`
 
 func (a *app) isnsDomainCmd() *cobra.Command {
 	list := a.listVerb("list", "List the discovery domains", func(ctx context.Context, _ []string) error {
-		l, err := getList[api.ISNSDomain](ctx, a, api.PathISNSDomains)
+		l, err := getList(ctx, a, api.RouteListISNSDomains)
 		if err != nil {
 			return err
 		}
 		return printList(a, l, isnsDomainView())
 	})
 	set := func(ctx context.Context, q api.ISNSDomainSet) error {
-		d, err := post[api.ISNSDomain](ctx, a, api.PathISNSDomains, q)
+		d, err := call(ctx, a, api.RouteSetISNSDomain, q)
 		if err != nil {
 			return err
 		}
@@ -240,14 +239,14 @@ in to.`
 			if len(args) > 1 {
 				return set(ctx, api.ISNSDomainSet{Name: args[0], Remove: args[1:]})
 			}
-			d, err := a.delete(ctx, api.PathISNSDomains+"/"+url.PathEscape(args[0]))
+			d, err := call(ctx, a, api.RouteRemoveISNSDomain, api.ByName{Name: args[0]})
 			if err != nil {
 				return err
 			}
 			return a.printDone(d, "domain "+args[0]+" is deleted, and no longer limits what its members discover")
 		})
 	add.Args, remove.Args = atLeast("DOMAIN", "MEMBER"), atLeast("DOMAIN")
-	names := complete(a, api.PathISNSDomains, func(d api.ISNSDomain) string { return d.Name })
+	names := complete(a, api.RouteListISNSDomains, func(d api.ISNSDomain) string { return d.Name })
 	add.ValidArgsFunction, remove.ValidArgsFunction = names, names
 	return a.group(&cobra.Command{Use: "domain", Short: "Manage iSNS discovery domains", Aliases: []string{"domains"}},
 		list, add, remove)

@@ -18,7 +18,7 @@ func (a *app) joinCmd() *cobra.Command {
 	var file string
 	var q api.Join
 	c := a.verb("join HOST:PORT", "Join this host to an existing cluster", func(ctx context.Context, _ []string) error {
-		d, err := post[api.Done](ctx, a, api.PathJoin, q)
+		d, err := call(ctx, a, api.RouteJoin, q)
 		if err != nil {
 			return err
 		}

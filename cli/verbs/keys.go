@@ -52,7 +52,7 @@ users, and the command lists them first.`
 		}
 		ctx, cancel := context.WithTimeout(c.Context(), a.timeout)
 		defer cancel()
-		k, err := post[api.KeyChange](ctx, a, api.PathKeys, api.RotateKeys{Without: without, GiveUp: strings.Join(giveUp, ",")})
+		k, err := call(ctx, a, api.RouteRotateKeys, api.RotateKeys{Without: without, GiveUp: strings.Join(giveUp, ",")})
 		if err != nil {
 			return err
 		}
@@ -102,7 +102,7 @@ func (a *app) watchKeys(ctx context.Context, name string, k api.KeyChange) (api.
 		return k, nil
 	}
 	_, err := poll.Until(ctx, shortWait(), func(ctx context.Context) (api.KeyChange, error) {
-		if now, err := get[api.KeyChange](ctx, a, api.PathKeys); err == nil {
+		if now, err := get(ctx, a, api.RouteGetKeyRotation); err == nil {
 			return now, nil
 		}
 		return k, nil // even a denial passes, because the nodes replace their certificates one by one
@@ -145,7 +145,7 @@ func (a *app) listInvalidated(ctx context.Context) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, a.timeout)
 	defer cancel()
-	l, err := get[api.List[api.Credential]](ctx, a, api.PathCredentials)
+	l, err := get(ctx, a, api.RouteListCredentials)
 	if err != nil {
 		a.warn("cannot list the credentials that the rotation invalidates: " + err.Error())
 		return

@@ -38,7 +38,7 @@ func (a *app) labelVerb(short string,
 func (a *app) volumeLabelCmd() *cobra.Command {
 	c := a.labelVerb("Set or remove labels of a volume",
 		func(ctx context.Context, name string, set api.Labels, remove []string) error {
-			v, err := post[api.Volume](ctx, a, volumePath(name, "labels"), api.VolumeLabels{Set: set, Remove: remove})
+			v, err := call(ctx, a, api.RouteLabelVolume, withName(name, api.VolumeLabels{Set: set, Remove: remove}))
 			if err != nil {
 				return err
 			}

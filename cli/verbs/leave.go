@@ -14,7 +14,7 @@ func (a *app) leaveCmd() *cobra.Command {
 		if err := a.confirm(ctx, "remove this node from its cluster"); err != nil {
 			return err
 		}
-		d, err := post[api.Done](ctx, a, api.PathLeave, api.Leave{Force: force})
+		d, err := call(ctx, a, api.RouteLeave, api.Leave{Force: force})
 		if err != nil {
 			return err
 		}

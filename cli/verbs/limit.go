@@ -21,7 +21,7 @@ func (a *app) volumeLimitCmd() *cobra.Command {
 			return usagef("clusteradm volume limit --help",
 				"volume limit: specify either --none, or a value above 0 for --iops, --rate or both")
 		}
-		v, err := post[api.Volume](ctx, a, volumePath(args[0])+"/limit", req)
+		v, err := call(ctx, a, api.RouteLimitVolume, withName(args[0], req))
 		if err != nil {
 			return err
 		}

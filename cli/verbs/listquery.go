@@ -47,19 +47,29 @@ func (a *app) listVerb(use, short string, run func(ctx context.Context, args []s
 	return c
 }
 
-// getList returns the items of a list route that the flags of listVerb select. The path may have a
-// query.
-func getList[T any](ctx context.Context, a *app, path string) (api.List[T], error) {
-	if query := a.list.Values().Encode(); query != "" && strings.Contains(path, "?") {
-		path += "&" + query
-	} else if query != "" {
-		path += "?" + query
-	}
-	l, err := get[api.List[T]](ctx, a, path)
+// getList returns the items of a list route that the flags of listVerb select.
+func getList[Q, T any](ctx context.Context, a *app, route api.Endpoint[Q, api.List[T]]) (api.List[T], error) {
+	return sendList(ctx, a, listAll(route))
+}
+
+// sendList is getList for a request that has parameters.
+func sendList[T any](ctx context.Context, a *app, request api.Request[api.List[T]]) (api.List[T], error) {
+	l, err := send(ctx, a, request.Select(a.list))
 	if err != nil || l.Total > 0 {
 		return l, err
 	}
 	return selectItems(a, l) // a daemon of an earlier release ignores the query
+}
+
+// listPrinter returns the function of a listVerb that prints the list of a route.
+func listPrinter[T any](a *app, route api.Endpoint[api.None, api.List[T]], v view[T]) func(context.Context, []string) error {
+	return func(ctx context.Context, _ []string) error {
+		l, err := getList(ctx, a, route)
+		if err != nil {
+			return err
+		}
+		return printList(a, l, v)
+	}
 }
 
 // selectItems applies the flags of listVerb to a complete list.

@@ -41,7 +41,7 @@ func (a *app) lockCmd() *cobra.Command {
 		},
 	}
 	list := a.listVerb("spaces", "List the lockspaces and their member nodes", func(ctx context.Context, _ []string) error {
-		l, err := getList[api.Lockspace](ctx, a, api.PathLockspaces)
+		l, err := getList(ctx, a, api.RouteListLockspaces)
 		if err != nil {
 			return err
 		}

@@ -98,7 +98,7 @@ func (a *app) lockUses(ctx context.Context, space, name string) ([]lockUse, erro
 // lockSpaces returns the lockspaces to query. If the cluster state cannot be read, it returns the
 // lockspace that the user named.
 func (a *app) lockSpaces(ctx context.Context, space string) ([]string, error) {
-	l, err := get[api.List[api.Lockspace]](ctx, a, api.PathLockspaces)
+	l, err := get(ctx, a, api.RouteListLockspaces)
 	if err != nil && space != "" {
 		return []string{space}, nil
 	}

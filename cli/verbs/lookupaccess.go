@@ -24,7 +24,7 @@ import (
 // This file has the lookups of memberships, users, tenants and credentials.
 
 func findMembership(q query) (found, error) {
-	st, err := get[api.Status](q.ctx, q.app, api.PathStatus)
+	st, err := get(q.ctx, q.app, api.RouteGetStatus)
 	return found{exists: st.Health != api.HealthUninit}, err
 }
 
@@ -32,7 +32,7 @@ func findOwnCluster(q query) (found, error) {
 	if len(q.args) == 0 {
 		return found{}, flagUsage(q.cmd, "--restore and --if-not-exists cannot be used together")
 	}
-	st, err := get[api.Status](q.ctx, q.app, api.PathStatus)
+	st, err := get(q.ctx, q.app, api.RouteGetStatus)
 	switch {
 	case err != nil || st.Health == api.HealthUninit:
 		return found{}, err
@@ -54,7 +54,7 @@ func ignoredInitFlags(q query, st *api.Status) string {
 		differences = append(differences, "--address applies only to a new cluster, and no node is at "+wanted)
 	}
 	if wanted := q.text("replicas"); wanted != "" {
-		if d, err := get[api.Defaults](q.ctx, q.app, api.PathDefaults); err == nil && fmt.Sprint(d.Replicas) != wanted {
+		if d, err := get(q.ctx, q.app, api.RouteGetDefaults); err == nil && fmt.Sprint(d.Replicas) != wanted {
 			differences = append(differences, "--replicas applies only to a new cluster; to change the default, run "+
 				advice.Run("cluster defaults --replicas %s", wanted))
 		}
@@ -68,7 +68,7 @@ func findJoinedCluster(q query) (found, error) {
 	if err != nil {
 		return found{}, err
 	}
-	st, err := get[api.Status](q.ctx, q.app, api.PathStatus)
+	st, err := get(q.ctx, q.app, api.RouteGetStatus)
 	if err != nil || st.Health == api.HealthUninit {
 		return found{}, err
 	}
@@ -130,12 +130,12 @@ func findJoinToken(q query) (found, error) {
 	if !joinTokenID.MatchString(q.args[0]) { // the error does not quote it, because it may be the secret
 		return found{}, usagef("clusteradm token list", "token revoke: invalid ID: must be the 8 characters that token list shows")
 	}
-	return existence(search(q, api.PathTokens, func(t api.Token) bool { return t.ID == q.args[0] }))
+	return existence(search(q, api.RouteListTokens, func(t api.Token) bool { return t.ID == q.args[0] }))
 }
 
 func findUser(q query) (found, error) {
 	name := q.args[0]
-	u, err := search(q, api.PathUsers, func(u api.User) bool { return u.Name == name })
+	u, err := search(q, api.RouteListUsers, func(u api.User) bool { return u.Name == name })
 	if u == nil {
 		return found{}, err
 	}
@@ -147,7 +147,7 @@ func findUser(q query) (found, error) {
 
 // findAdminCertificate does not accept the certificate of a user with another role.
 func findAdminCertificate(q query) (found, error) {
-	u, err := search(q, api.PathUsers, func(u api.User) bool { return u.Name == q.args[0] })
+	u, err := search(q, api.RouteListUsers, func(u api.User) bool { return u.Name == q.args[0] })
 	switch {
 	case err != nil:
 		return found{}, err
@@ -160,7 +160,7 @@ func findAdminCertificate(q query) (found, error) {
 
 func findTenant(q query) (found, error) {
 	name := q.args[0]
-	t, err := search(q, api.PathTenants, func(t api.Tenant) bool { return t.Name == name })
+	t, err := search(q, api.RouteListTenants, func(t api.Tenant) bool { return t.Name == name })
 	if t == nil {
 		return found{}, err
 	}
@@ -177,7 +177,7 @@ func findTenant(q query) (found, error) {
 
 func findHostToken(q query) (found, error) {
 	name := q.args[0]
-	h, err := search(q, api.PathHosts, func(h api.Host) bool { return h.Name == name })
+	h, err := search(q, api.RouteListHosts, func(h api.Host) bool { return h.Name == name })
 	if h == nil {
 		return found{}, err
 	}
@@ -254,9 +254,9 @@ func loadCredential(kind api.PrincipalKind, path string) (*pki.Files, error) {
 // which needs fewer rights.
 func findCredential(q query, kind api.PrincipalKind, id string) (*api.Credential, error) {
 	if kind != api.KindHost {
-		return search(q, api.PathCredentials, func(c api.Credential) bool { return strings.EqualFold(c.ID, id) })
+		return search(q, api.RouteListCredentials, func(c api.Credential) bool { return strings.EqualFold(c.ID, id) })
 	}
-	h, err := search(q, api.PathHosts, func(h api.Host) bool { return h.Credential.ID == id })
+	h, err := search(q, api.RouteListHosts, func(h api.Host) bool { return h.Credential.ID == id })
 	if h == nil {
 		return nil, err
 	}
@@ -278,11 +278,11 @@ func findUnrevokedHostToken(q query) (found, error) {
 }
 
 func findWebUser(q query) (found, error) {
-	return existence(search(q, api.PathWebUsers, func(u api.WebUser) bool { return u.Name == q.args[0] }))
+	return existence(search(q, api.RouteListWebUsers, func(u api.WebUser) bool { return u.Name == q.args[0] }))
 }
 
 func findWebName(q query) (found, error) {
-	s, err := get[api.WebStatus](q.ctx, q.app, api.PathWebStatus)
+	s, err := get(q.ctx, q.app, api.RouteGetWebStatus)
 	if err == nil && s.Stale {
 		err = errStale()
 	}

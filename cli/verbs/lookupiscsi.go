@@ -5,7 +5,6 @@ import (
 	"context"
 	"fmt"
 	"net/netip"
-	"net/url"
 	"slices"
 	"strconv"
 	"strings"
@@ -20,7 +19,7 @@ import (
 
 // target returns the target with a full or a short name.
 func (q query) target(name string) (api.Target, error) {
-	return get[api.Target](q.ctx, q.app, api.PathTargets+"/"+url.PathEscape(name))
+	return call(q.ctx, q.app, api.RouteGetTarget, api.OfTarget[api.None]{IQN: name})
 }
 
 // refusePartialTargetName returns an error if a removal names a target only by the end of its short name. The
@@ -41,11 +40,11 @@ func (a *app) refusePartialTargetName(c *cobra.Command, args []string) error {
 		return nil
 	}
 	name = strings.ToLower(name)
-	t, err := fetch[api.Target](q, api.PathTargets+"/"+url.PathEscape(name))
+	t, err := fetch(q, api.RouteGetTarget, api.OfTarget[api.None]{IQN: name})
 	if t == nil || !strings.HasSuffix(t.IQN, "."+name) {
 		return err
 	}
-	st, err := get[api.Status](ctx, a, api.PathStatus)
+	st, err := get(ctx, a, api.RouteGetStatus)
 	if err != nil || targetname.CreatedAs(name, st.Cluster, t.IQN) {
 		return err
 	}
@@ -55,11 +54,11 @@ func (a *app) refusePartialTargetName(c *cobra.Command, args []string) error {
 
 func findCreatedTarget(q query) (found, error) {
 	// The short name of a new target stands only for the name that this cluster generates from it.
-	st, err := get[api.Status](q.ctx, q.app, api.PathStatus)
+	st, err := get(q.ctx, q.app, api.RouteGetStatus)
 	if err != nil {
 		return found{}, err
 	}
-	t, err := search(q, api.PathTargets, func(t api.Target) bool { return targetname.CreatedAs(q.args[0], st.Cluster, t.IQN) })
+	t, err := search(q, api.RouteListTargets, func(t api.Target) bool { return targetname.CreatedAs(q.args[0], st.Cluster, t.IQN) })
 	if t == nil {
 		return found{}, err
 	}
@@ -80,7 +79,7 @@ func findCreatedLUN(q query) (found, error) {
 	if err != nil {
 		return found{}, err
 	}
-	v, err := fetch[api.Volume](q, volumePath(q.args[0]))
+	v, err := fetch(q, api.RouteGetVolume, api.ByName{Name: q.args[0]})
 	if v == nil {
 		return found{}, err
 	}
@@ -113,7 +112,7 @@ func findDeletedLUN(q query) (found, error) {
 		t, err := q.target(iqn)
 		return found{exists: slices.ContainsFunc(t.LUNs, func(l api.LUN) bool { return l.LUN == n })}, err
 	}
-	v, err := get[api.Volume](q.ctx, q.app, volumePath(name))
+	v, err := call(q.ctx, q.app, api.RouteGetVolume, api.ByName{Name: name})
 	if err == nil && target != "" {
 		var t api.Target
 		t, err = q.target(target)
@@ -122,7 +121,9 @@ func findDeletedLUN(q query) (found, error) {
 	if err != nil {
 		return found{}, err
 	}
-	return existence(search(q, api.PathLUNs, func(l api.LUN) bool { return l.Volume == v.Name && cmp.Or(target, l.Target) == l.Target }))
+	return existence(search(q, api.RouteListLUNs, func(l api.LUN) bool {
+return l.Volume == v.Name && cmp.Or(target, l.Target) == l.Target
+}))
 }
 
 // parseNetwork returns the network that an address or a prefix stands for, as the cluster stores it. The
@@ -197,7 +198,7 @@ func findBinding(q query) (found, error) {
 		}
 		binding.Target = t.IQN
 	}
-	account, err := search(q, api.PathAccounts, func(c api.Account) bool { return c.Name == q.args[0] })
+	account, err := search(q, api.RouteListAccounts, func(c api.Account) bool { return c.Name == q.args[0] })
 	switch {
 	case err != nil:
 		return found{}, err
@@ -210,12 +211,12 @@ func findBinding(q query) (found, error) {
 }
 
 func findPortal(q query) (found, error) {
-	if _, err := get[api.Node](q.ctx, q.app, api.PathNodes+"/"+url.PathEscape(q.args[0])); err != nil {
+	if _, err := call(q.ctx, q.app, api.RouteGetNode, api.ByName{Name: q.args[0]}); err != nil {
 		return found{}, err
 	}
 	address, _ := netip.ParseAddrPort(api.PortalAddress(q.args[1])) // the request reports an invalid address
 	address = netip.AddrPortFrom(address.Addr().Unmap(), address.Port())
-	p, err := search(q, api.PathPortals, func(p api.Portal) bool { return p.Node == q.args[0] && p.Address == address.String() })
+	p, err := search(q, api.RouteListPortals, func(p api.Portal) bool { return p.Node == q.args[0] && p.Address == address.String() })
 	f := shown(q, p, portalView())
 	if p != nil && p.State == "failed" {
 		f.warning = "the portal is not open: " + p.Error
@@ -224,7 +225,7 @@ func findPortal(q query) (found, error) {
 }
 
 func findISNSControl(q query) (found, error) {
-	return existence(search(q, api.PathISNSControl, func(c api.ISNSControl) bool {
+	return existence(search(q, api.RouteListISNSControl, func(c api.ISNSControl) bool {
 		return strings.EqualFold(c.Name, q.args[0]) && parseNetwork(c.From) == parseNetwork(q.args[1])
 	}))
 }
@@ -233,7 +234,7 @@ func findISNSControl(q query) (found, error) {
 // all, each of those must be a member, and otherwise one is enough.
 func findISNSMembers(all bool) lookup {
 	return func(q query) (found, error) {
-		d, err := search(q, api.PathISNSDomains, func(d api.ISNSDomain) bool { return strings.EqualFold(d.Name, q.args[0]) })
+		d, err := search(q, api.RouteListISNSDomains, func(d api.ISNSDomain) bool { return strings.EqualFold(d.Name, q.args[0]) })
 		switch {
 		case err != nil, len(q.args) == 1:
 			return existence(d, err)
@@ -245,4 +246,8 @@ func findISNSMembers(all bool) lookup {
 		})
 		return found{exists: len(members) == len(q.args)-1 || !all && len(members) > 0}, nil
 	}
+}
+
+func findTarget(q query) (found, error) {
+	return existence(fetch(q, api.RouteGetTarget, api.OfTarget[api.None]{IQN: q.args[0]}))
 }

@@ -2,7 +2,6 @@ package verbs
 
 import (
 	"fmt"
-	"net/url"
 	"slices"
 	"strconv"
 	"strings"
@@ -15,7 +14,7 @@ import (
 // This file has the lookups of volumes, snapshots, filesystems and services.
 
 func findCreatedVolume(q query) (found, error) {
-	v, err := fetch[api.Volume](q, volumePath(q.args[len(q.args)-1]))
+	v, err := fetch(q, api.RouteGetVolume, api.ByName{Name: q.args[len(q.args)-1]})
 	if v == nil {
 		return found{}, err
 	}
@@ -26,7 +25,7 @@ func findCreatedVolume(q query) (found, error) {
 // the given index is its name.
 func findFilledVolume(index int) lookup {
 	return func(q query) (found, error) {
-		v, err := fetch[api.Volume](q, volumePath(q.args[index]))
+		v, err := fetch(q, api.RouteGetVolume, api.ByName{Name: q.args[index]})
 		if v == nil {
 			return found{}, err
 		}
@@ -78,12 +77,12 @@ func differingFlags(q query, v *api.Volume) (flags []string) {
 
 // findDeletedVolume is the lookup of volume delete. It warns if --now has left a deleted volume of that name.
 func findDeletedVolume(q query) (found, error) {
-	f, err := fetched(api.PathVolumes)(q)
+	f, err := fetched(api.RouteGetVolume)(q)
 	if err != nil || f.exists || !isOn(q.cmd, "now") {
 		return f, err
 	}
 	named := func(v api.DeletedVolume) bool { return v.Name == q.args[0] }
-	if v, _ := search(q, api.PathDeleted, named); v != nil { // an error only costs the warning
+	if v, _ := search(q, api.RouteListDeletedVolumes, named); v != nil { // an error only costs the warning
 		f.warning = "an earlier volume " + v.Name + " can still be undeleted; to erase it, run " +
 			advice.Run("volume delete %s --now", v.UUID)
 	}
@@ -106,9 +105,9 @@ func findReplica(q query) (found, error) {
 	if len(q.args) < 2 {
 		return found{}, flagUsage(q.cmd, "--if-not-exists needs the NODE of the replica")
 	}
-	v, err := get[api.Volume](q.ctx, q.app, volumePath(q.args[0]))
+	v, err := call(q.ctx, q.app, api.RouteGetVolume, api.ByName{Name: q.args[0]})
 	if err == nil {
-		_, err = get[api.Node](q.ctx, q.app, api.PathNodes+"/"+url.PathEscape(q.args[1]))
+		_, err = call(q.ctx, q.app, api.RouteGetNode, api.ByName{Name: q.args[1]})
 	}
 	f := found{exists: slices.Contains(v.Replicas, q.args[1])}
 	if isOn(q.cmd, "wait") {
@@ -123,16 +122,16 @@ func findReplica(q query) (found, error) {
 }
 
 func findLostVolume(q query) (found, error) {
-	return existence(search(q, api.PathLost, func(v api.LostVolume) bool { return v.Name == q.args[0] || v.UUID == q.args[0] }))
+	return existence(search(q, api.RouteListLostVolumes, func(v api.LostVolume) bool { return v.Name == q.args[0] || v.UUID == q.args[0] }))
 }
 
 func findSnapshot(q query) (found, error) {
 	words := snapshotWords(q.args)
 	volume, _, _ := strings.Cut(words[0], ",") // the cluster compares the other volumes
-	if _, err := get[api.Volume](q.ctx, q.app, volumePath(volume)); err != nil {
+	if _, err := call(q.ctx, q.app, api.RouteGetVolume, api.ByName{Name: volume}); err != nil {
 		return found{}, err
 	}
-	s, err := fetch[api.Snapshot](q, api.SnapshotPath(volume, words[1]))
+	s, err := fetch(q, api.RouteGetSnapshot, api.OfSnapshot[api.None]{Volume: volume, Name: words[1]})
 	if s == nil {
 		return found{}, err
 	}
@@ -147,13 +146,13 @@ func findSnapshot(q query) (found, error) {
 }
 
 func findBackup(q query) (found, error) {
-	return existence(search(q, backupsPath(q.args[0]), func(b api.Backup) bool { return b.ID == q.args[1] }))
+	return existence(searchIn(q, backupsIn(q.args[0]), func(b api.Backup) bool { return b.ID == q.args[1] }))
 }
 
 // findMountedFS finds a filesystem only if its creation has finished, because a repeated command
 // continues the creation and mounts the filesystem again.
 func findMountedFS(q query) (found, error) {
-	f, err := fetch[api.ManagedFilesystem](q, fsPath(q.args[0]))
+	f, err := fetch(q, api.RouteGetFilesystem, api.ByName{Name: q.args[0]})
 	return found{exists: f != nil && f.State == api.FilesystemReady && !slices.ContainsFunc(f.Hosts, notMountedYet)}, err
 }
 
@@ -161,7 +160,7 @@ func findMountedFS(q query) (found, error) {
 // the filesystem does not count.
 func findFSHost(mounted bool) lookup {
 	return func(q query) (found, error) {
-		f, err := get[api.ManagedFilesystem](q.ctx, q.app, fsPath(q.args[0]))
+		f, err := call(q.ctx, q.app, api.RouteGetFilesystem, api.ByName{Name: q.args[0]})
 		return found{exists: slices.ContainsFunc(f.Hosts, func(h api.FilesystemHost) bool {
 			return h.Node == q.args[1] && (!mounted || !notMountedYet(h) && h.State != api.MountUnmounting)
 		})}, err
@@ -169,7 +168,7 @@ func findFSHost(mounted bool) lookup {
 }
 
 func findAddedService(q query) (found, error) {
-	s, err := fetch[api.Service](q, servicePath(q.args[0]))
+	s, err := fetch(q, api.RouteGetService, api.ByName{Name: q.args[0]})
 	f := shown(q, s, serviceView())
 	if s != nil && !isRunning(*s) && !isOn(q.cmd, "no-start") {
 		f.warning = fmt.Sprintf("service %s is not running, but %s", s.Name, s.State)

@@ -3,7 +3,6 @@ package verbs
 import (
 	"context"
 	"fmt"
-	"net/url"
 	"slices"
 	"strconv"
 	"strings"
@@ -128,7 +127,7 @@ func (a *app) lunCmd() *cobra.Command {
 			}
 			req.Volume, req.Size, req.RequestID = args[0], int64(sz), uuid.NewString()
 			target := a.targetForHostSteps(ctx, req.Target)
-			l, err := post[api.LUN](ctx, a, api.PathLUNs, req)
+			l, err := call(ctx, a, api.RouteCreateLUN, req)
 			if err != nil {
 				return err
 			}
@@ -172,10 +171,10 @@ Specify a size as ` + size.Help + `.`
 	f.BoolVar(&req.IfNotExists, "if-not-exists", false, "succeed if an identical LUN already exists")
 	a.completeNodes(create, "node")
 	_ = create.RegisterFlagCompletionFunc("target", a.targets())
-	create.ValidArgsFunction = complete(a, api.PathVolumes, func(v api.Volume) string { return v.Name })
+	create.ValidArgsFunction = complete(a, api.RouteListVolumes, func(v api.Volume) string { return v.Name })
 
 	list := a.listVerb("list", "List the LUNs", func(ctx context.Context, _ []string) error {
-		l, err := getList[api.LUN](ctx, a, api.PathLUNs)
+		l, err := getList(ctx, a, api.RouteListLUNs)
 		if err != nil {
 			return err
 		}
@@ -186,7 +185,7 @@ Specify a size as ` + size.Help + `.`
 		func(ctx context.Context, args []string) error {
 			name := strings.Join(args, "/") // "IQN 1" means "IQN/1"
 			if !strings.Contains(name, "/") {
-				all, err := get[api.List[api.LUN]](ctx, a, api.PathLUNs)
+				all, err := get(ctx, a, api.RouteListLUNs)
 				if err != nil {
 					return err
 				}
@@ -203,7 +202,7 @@ Specify a size as ` + size.Help + `.`
 			if err := a.confirm(ctx, "delete LUN "+name+", so that its initiators lose access to the volume"); err != nil {
 				return err
 			}
-			d, err := a.delete(ctx, fmt.Sprintf("%s/%s/%d", api.PathLUNs, url.PathEscape(iqn), n))
+			d, err := call(ctx, a, api.RouteDeleteLUN, api.OfLUN[api.None]{IQN: iqn, Number: fmt.Sprint(n)})
 			if err != nil {
 				return err
 			}
@@ -212,7 +211,7 @@ Specify a size as ` + size.Help + `.`
 	del.Example = "  clusteradm lun delete v1\n  clusteradm lun delete iqn.2026-11.example:disks/1"
 	del.Flags().StringVar(&under, "target", "", "select the LUN in this target, if the volume has several LUNs")
 	_ = del.RegisterFlagCompletionFunc("target", a.targets())
-	del.ValidArgsFunction = complete(a, api.PathLUNs, lunName)
+	del.ValidArgsFunction = complete(a, api.RouteListLUNs, lunName)
 	return a.group(&cobra.Command{Use: "lun", Short: "Manage the LUNs that export volumes over iSCSI"}, create,
 		list, a.lunShowCmd(), a.lunTopCmd(), del)
 }

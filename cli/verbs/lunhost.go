@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"net/url"
 	"strings"
 	"time"
 
@@ -21,7 +20,7 @@ func (a *app) targetForHostSteps(ctx context.Context, name string) *api.Target {
 	}
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
-	t, err := get[api.Target](ctx, a, api.PathTargets+"/"+url.PathEscape(name))
+	t, err := call(ctx, a, api.RouteGetTarget, api.OfTarget[api.None]{IQN: name})
 	if err != nil {
 		return nil
 	}

@@ -160,7 +160,7 @@ func (a *app) lunTop(ctx context.Context, count int, every time.Duration, by str
 	ask := func() (api.Stats, error) {
 		rctx, cancel := context.WithTimeout(ctx, a.timeout)
 		defer cancel()
-		return get[api.Stats](rctx, a, api.PathStats)
+		return call(rctx, a, api.RouteGetStats, api.StatsQuery{})
 	}
 	old, err := ask()
 	if err != nil {

@@ -18,7 +18,7 @@ func (a *app) volumeMinInSyncCmd() *cobra.Command {
 		if q.Replicas == 0 {
 			return usagef("clusteradm volume min-in-sync --help", "volume min-in-sync: --replicas must be 1, 2 or 3")
 		}
-		v, err := post[api.Volume](ctx, a, volumePath(args[0], "min-in-sync"), q)
+		v, err := call(ctx, a, api.RouteSetMinInSync, withName(args[0], q))
 		if err != nil {
 			return err
 		}

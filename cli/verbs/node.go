@@ -6,7 +6,6 @@ import (
 	"io"
 	"maps"
 	"net"
-	"net/url"
 	"slices"
 	"strconv"
 	"strings"
@@ -100,14 +99,14 @@ func lease(n api.Node) string {
 
 func (a *app) nodeCmd() *cobra.Command {
 	list := a.listVerb("list", "List the nodes of the cluster", func(ctx context.Context, _ []string) error {
-		l, err := getList[api.Node](ctx, a, api.PathNodes)
+		l, err := getList(ctx, a, api.RouteListNodes)
 		if err != nil {
 			return err
 		}
 		return printList(a, l, a.nodeView())
 	})
 	show := a.verb("show NAME", "Show the details of a node", func(ctx context.Context, args []string) error {
-		n, err := get[api.Node](ctx, a, api.PathNodes+"/"+url.PathEscape(args[0]))
+		n, err := call(ctx, a, api.RouteGetNode, api.ByName{Name: args[0]})
 		if err != nil {
 			return err
 		}
@@ -118,7 +117,7 @@ func (a *app) nodeCmd() *cobra.Command {
 			if err := a.confirm(ctx, "remove node "+args[0]+" from the cluster"); err != nil {
 				return err
 			}
-			d, err := a.delete(ctx, api.PathNodes+"/"+url.PathEscape(args[0]))
+			d, err := call(ctx, a, api.RouteRemoveNode, api.ByName{Name: args[0]})
 			if err != nil {
 				return err
 			}
@@ -135,8 +134,8 @@ Unless the disk has been destroyed, run "clusteradm cluster rotate-keys". A node
 that leaves with "clusteradm leave" erases its keys.`
 	address := a.verb("address NAME HOST[:PORT]", "Set the new address of a node that has moved",
 		func(ctx context.Context, args []string) error {
-			d, err := post[api.Done](ctx, a, api.PathNodes+"/"+url.PathEscape(args[0])+"/address",
-				api.NodeAddress{Address: args[1]})
+			d, err := call(ctx, a, api.RouteSetNodeAddress,
+				withName(args[0], api.NodeAddress{Address: args[1]}))
 			if err != nil {
 				return err
 			}
@@ -151,7 +150,7 @@ the nodes cannot find each other. In that case, start clusterd on all nodes, and
 run this command on one node for each of the other nodes. The nodes then
 exchange the remaining addresses automatically.`
 	address.Example = "  clusteradm node address n2 10.1.0.2"
-	names := complete(a, api.PathNodes, func(n api.Node) string { return n.Name })
+	names := complete(a, api.RouteListNodes, func(n api.Node) string { return n.Name })
 	show.ValidArgsFunction, remove.ValidArgsFunction, address.ValidArgsFunction = names, names, names
 	return a.group(&cobra.Command{Use: "node", Short: "Manage the nodes of the cluster"}, list, show,
 		remove, address, a.nodeStandbyCmd(), a.nodeChapCmd(), a.nodeSecretCmd())

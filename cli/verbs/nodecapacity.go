@@ -16,7 +16,7 @@ func init() { subcommand("node", (*app).nodeCapacityCmd) }
 
 func (a *app) nodeCapacityCmd() *cobra.Command {
 	c := a.listVerb("capacity", "Show the used, provisioned and free space of each node", func(ctx context.Context, _ []string) error {
-		l, err := getList[api.NodeCapacity](ctx, a, api.PathNodeCapacity)
+		l, err := getList(ctx, a, api.RouteListNodeCapacity)
 		if err != nil {
 			return err
 		}

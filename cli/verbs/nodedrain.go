@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"net/url"
 	"slices"
 	"strings"
 	"time"
@@ -28,8 +27,6 @@ const (
 	// up. Sessions, mounts and locks are reported with a short delay.
 	obstacleGrace = 2 * time.Second
 )
-
-func drainPath(node string) string { return api.PathNodes + "/" + url.PathEscape(node) + "/drain" }
 
 // nodeState returns the state of a node for tables, followed by its maintenance modes. A node that
 // is down on purpose is not called fenced.
@@ -72,13 +69,14 @@ func (a *app) nodeDrainCmd() *cobra.Command {
 		default:
 			rctx, cancel := context.WithTimeout(ctx, a.timeout)
 			defer cancel()
-			done, err := post[api.Done](rctx, a, drainPath(node), api.NodeDrainSet{On: true})
+			done, err := call(rctx, a, api.RouteSetDrain, withName(node, api.NodeDrainSet{On: true}))
 			if err != nil {
 				return err
 			}
 			a.progressNote(done.Message)
 		}
-		d, err := awaitObstacles(ctx, a, drainPath(node), wait, func(d api.NodeDrain) []api.Obstacle { return d.Obstacles })
+		d, err := awaitObstacles(ctx, a, api.RouteGetDrain, api.ByName{Name: node}, wait,
+			func(d api.NodeDrain) []api.Obstacle { return d.Obstacles })
 		if err != nil {
 			return err
 		}
@@ -95,7 +93,7 @@ node remains drained. You can repeat the command at any time.`
 	c.Example = "  clusteradm node drain n2\n  clusteradm node drain --check n2"
 	c.Flags().BoolVar(&check, "check", false, "only report whether the node can be stopped now, and change nothing")
 	c.Flags().DurationVar(&wait, "wait", 10*time.Minute, "maximum time to wait for the moves")
-	c.ValidArgsFunction = complete(a, api.PathNodes, func(n api.Node) string { return n.Name })
+	c.ValidArgsFunction = complete(a, api.RouteListNodes, func(n api.Node) string { return n.Name })
 	return c
 }
 
@@ -130,7 +128,7 @@ func (a *app) printDrain(d api.NodeDrain) error {
 
 func (a *app) nodeUndrainCmd() *cobra.Command {
 	c := a.verb("undrain NAME", "Return a drained node to normal operation", func(ctx context.Context, args []string) error {
-		d, err := post[api.Done](ctx, a, drainPath(args[0]), api.NodeDrainSet{})
+		d, err := call(ctx, a, api.RouteSetDrain, withName(args[0], api.NodeDrainSet{}))
 		if err != nil {
 			return err
 		}
@@ -140,7 +138,7 @@ func (a *app) nodeUndrainCmd() *cobra.Command {
 cluster rebalances the primaries after a few minutes. Services move back only if
 they have --failback. A node in standby remains in standby.`
 	c.Example = "  clusteradm node undrain n2"
-	c.ValidArgsFunction = complete(a, api.PathNodes, func(n api.Node) string { return n.Name })
+	c.ValidArgsFunction = complete(a, api.RouteListNodes, func(n api.Node) string { return n.Name })
 	return c
 }
 
@@ -155,7 +153,7 @@ func (a *app) progressNote(text string) {
 
 // awaitObstacles polls a document until it has no obstacles, until all of them need an operator, or
 // until limit has passed, and returns the last document. It outlasts a change of the leader.
-func awaitObstacles[T any](ctx context.Context, a *app, path string, limit time.Duration,
+func awaitObstacles[Q, T any](ctx context.Context, a *app, route api.Endpoint[Q, T], q Q, limit time.Duration,
 	obstacles func(T) []api.Obstacle) (T, error) {
 	start := time.Now()
 	lastProgress, lastNote, noted := start, start, ""
@@ -166,7 +164,7 @@ func awaitObstacles[T any](ctx context.Context, a *app, path string, limit time.
 	loop.Tolerated = func(error) { lastProgress = time.Now() }
 	var failure error
 	doc, err := poll.Until(limited, loop, func(context.Context) (doc T, _ error) {
-		doc, failure = getInTime[T](ctx, a, path)
+		doc, failure = callInTime(ctx, a, route, q)
 		if failure != nil && api.AsError(failure).Code == api.CodeUnreachable && !a.answered.Load() {
 			cancel() // the address may be wrong
 		}

@@ -2,7 +2,6 @@ package verbs
 
 import (
 	"fmt"
-	"net/url"
 
 	"github.com/spf13/cobra"
 
@@ -20,8 +19,8 @@ func (a *app) nodeEvacuateCmd() *cobra.Command {
 			return usagef("", "node evacuate: -o name is not supported by this command")
 		}
 		ctx, node := c.Context(), args[0]
-		path := api.PathNodes + "/" + url.PathEscape(node) + "/evacuation"
-		r, err := a.relocation(ctx, path, nil)
+		read := api.RouteGetEvacuation.With(api.ByName{Name: node})
+		r, err := sendInTime(ctx, a, read)
 		if err != nil {
 			return err
 		}
@@ -37,7 +36,7 @@ func (a *app) nodeEvacuateCmd() *cobra.Command {
 			if err := a.confirm(ctx, "drain node "+node+" and move its replicas to other nodes"); err != nil {
 				return err
 			}
-			if r, err = a.relocation(ctx, path, struct{}{}); err != nil {
+			if r, err = callInTime(ctx, a, api.RouteStartEvacuation, api.ByName{Name: node}); err != nil {
 				return err
 			}
 		}
@@ -45,7 +44,7 @@ func (a *app) nodeEvacuateCmd() *cobra.Command {
 		if noWait {
 			return a.printOutcome(r, "node "+node+" is being evacuated; to see the progress, run "+show)
 		}
-		return a.followRelocation(ctx, r, path, "the evacuation of "+node, show)
+		return a.followRelocation(ctx, r, read, "the evacuation of "+node, show)
 	}
 	c.Long = `Drain a node, and move each of its replicas to another node that has room. A
 replica is removed only when its replacement is in sync. The node may be down.
@@ -57,6 +56,6 @@ stops an unfinished evacuation.`
 	c.Example = "  clusteradm node evacuate n3 --dry-run\n  clusteradm node evacuate n3"
 	c.Flags().BoolVar(&dryRun, "dry-run", false, "show the moves that remain and change nothing")
 	c.Flags().BoolVar(&noWait, "no-wait", false, "return as soon as the evacuation has started")
-	c.ValidArgsFunction = complete(a, api.PathNodes, func(n api.Node) string { return n.Name })
+	c.ValidArgsFunction = complete(a, api.RouteListNodes, func(n api.Node) string { return n.Name })
 	return c
 }

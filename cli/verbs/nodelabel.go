@@ -2,7 +2,6 @@ package verbs
 
 import (
 	"context"
-	"net/url"
 
 	"github.com/spf13/cobra"
 
@@ -14,8 +13,8 @@ func init() { subcommand("node", (*app).nodeLabelCmd) }
 func (a *app) nodeLabelCmd() *cobra.Command {
 	c := a.labelVerb("Set or remove labels of a node, such as its zone and rack",
 		func(ctx context.Context, name string, set api.Labels, remove []string) error {
-			n, err := post[api.Node](ctx, a, api.PathNodes+"/"+url.PathEscape(name)+"/labels",
-				api.NodeLabels{Set: set, Remove: remove})
+			n, err := call(ctx, a, api.RouteLabelNode,
+				withName(name, api.NodeLabels{Set: set, Remove: remove}))
 			if err != nil {
 				return err
 			}
@@ -32,6 +31,6 @@ labels have no effect.
 Existing replicas stay where they are until you run "clusteradm cluster
 rebalance".`
 	c.Example = "  clusteradm node label n1 zone=a rack=r1\n  clusteradm node label n1 --remove rack"
-	c.ValidArgsFunction = complete(a, api.PathNodes, func(n api.Node) string { return n.Name })
+	c.ValidArgsFunction = complete(a, api.RouteListNodes, func(n api.Node) string { return n.Name })
 	return c
 }

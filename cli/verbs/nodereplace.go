@@ -3,7 +3,6 @@ package verbs
 import (
 	"context"
 	"fmt"
-	"net/url"
 
 	"github.com/spf13/cobra"
 
@@ -25,7 +24,7 @@ func (a *app) nodeReplaceCmd() *cobra.Command {
 		if err := a.confirm(ctx, question); err != nil {
 			return err
 		}
-		r, err := post[api.NodeReplaced](ctx, a, api.PathNodes+"/"+url.PathEscape(args[0])+"/replace", api.NodeReplace{GiveUp: giveUp})
+		r, err := call(ctx, a, api.RouteReplaceNode, withName(args[0], api.NodeReplace{GiveUp: giveUp}))
 		if err != nil {
 			return err
 		}
@@ -58,6 +57,6 @@ You can repeat the command, for example to get a new token. If no machine will
 take the node's place, run "clusteradm node remove NAME" afterward.`
 	c.Example = "  clusteradm node replace n3\n  clusteradm node replace n3 --give-up scratch,db@monday"
 	c.Flags().StringSliceVar(&giveUp, "give-up", nil, "accept the loss of these volumes, snapshots or replicas")
-	c.ValidArgsFunction = complete(a, api.PathNodes, func(n api.Node) string { return n.Name })
+	c.ValidArgsFunction = complete(a, api.RouteListNodes, func(n api.Node) string { return n.Name })
 	return c
 }

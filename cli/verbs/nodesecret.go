@@ -22,10 +22,10 @@ import (
 
 func (a *app) nodeChapCmd() *cobra.Command {
 	var all bool
-	nodes := complete(a, api.PathNodes, func(n api.Node) string { return n.Name })
+	nodes := complete(a, api.RouteListNodes, func(n api.Node) string { return n.Name })
 	set := func(on bool, word, short string) *cobra.Command {
 		c := a.verb(word+" [NODE...]", short, func(ctx context.Context, args []string) error {
-			d, err := post[api.Done](ctx, a, api.PathNodeSecrets, api.NodeSecretSet{Nodes: args, All: all, On: on})
+			d, err := call(ctx, a, api.RouteSetNodeSecrets, api.NodeSecretSet{Nodes: args, All: all, On: on})
 			if err != nil {
 				return err
 			}
@@ -58,7 +58,7 @@ func (a *app) nodeSecretCmd() *cobra.Command {
 	var dir string
 	c := a.verb("secret", "Show this node's CHAP secret, or write it to the open-iscsi configuration",
 		func(ctx context.Context, _ []string) error {
-			s, err := get[api.NodeSecret](ctx, a, api.PathNodeSecret)
+			s, err := get(ctx, a, api.RouteGetNodeSecret)
 			if err != nil {
 				return err
 			}

@@ -3,7 +3,6 @@ package verbs
 import (
 	"context"
 	"fmt"
-	"net/url"
 	"os"
 	"strconv"
 	"strings"
@@ -53,26 +52,24 @@ func receiverView() view[api.Receiver] {
 	}
 }
 
-func receiverPath(name string) string { return api.PathReceivers + "/" + url.PathEscape(name) }
-
 func (a *app) notifyCmd() *cobra.Command {
 	list := a.listVerb("list", "List the receivers of notifications", func(ctx context.Context, _ []string) error {
-		l, err := getList[api.Receiver](ctx, a, api.PathReceivers)
+		l, err := getList(ctx, a, api.RouteListReceivers)
 		if err != nil {
 			return err
 		}
 		return printList(a, l, receiverView())
 	})
 	show := a.verb("show NAME", "Show a receiver and the state of its deliveries", func(ctx context.Context, args []string) error {
-		r, err := get[api.Receiver](ctx, a, receiverPath(args[0]))
+		r, err := call(ctx, a, api.RouteGetReceiver, api.ByName{Name: args[0]})
 		if err != nil {
 			return err
 		}
 		return printOne(a, r, receiverView())
 	})
-	remove := a.deleteVerb("remove NAME", "Remove a receiver and its queued notifications", api.PathReceivers, "")
+	remove := a.deleteVerb("remove NAME", "Remove a receiver and its queued notifications", byName(api.RouteRemoveReceiver))
 	test := a.verb("test NAME", "Send a test notification from the leader", func(ctx context.Context, args []string) error {
-		d, err := post[api.Done](ctx, a, receiverPath(args[0])+"/test", nil)
+		d, err := call(ctx, a, api.RouteTestReceiver, api.ByName{Name: args[0]})
 		if err != nil {
 			return err
 		}
@@ -80,7 +77,7 @@ func (a *app) notifyCmd() *cobra.Command {
 	})
 	edit := a.notifyEditCmd()
 	for _, c := range []*cobra.Command{show, edit, remove, test} {
-		c.ValidArgsFunction = complete(a, api.PathReceivers, func(r api.Receiver) string { return r.Name })
+		c.ValidArgsFunction = complete(a, api.RouteListReceivers, func(r api.Receiver) string { return r.Name })
 	}
 	add := a.group(&cobra.Command{Use: "add", Short: "Add a receiver of notifications"},
 		a.notifyAddWebhookCmd(), a.notifyAddEmailCmd())
@@ -150,7 +147,7 @@ func (a *app) receiverAddCmd(kind, short string, prepare func(context.Context, *
 		}
 		ctx, cancel := context.WithTimeout(c.Context(), a.timeout)
 		defer cancel()
-		r, err := post[api.Receiver](ctx, a, api.PathReceivers, q)
+		r, err := call(ctx, a, api.RouteAddReceiver, q)
 		if err != nil {
 			return err
 		}

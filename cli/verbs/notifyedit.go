@@ -82,7 +82,7 @@ needs --password-file.`
 		}
 		ctx, cancel := context.WithTimeout(c.Context(), a.timeout)
 		defer cancel()
-		r, err := post[api.Receiver](ctx, a, receiverPath(args[0]), q)
+		r, err := call(ctx, a, api.RouteEditReceiver, withName(args[0], q))
 		if err != nil {
 			return err
 		}

@@ -3,7 +3,6 @@ package verbs
 import (
 	"context"
 	"fmt"
-	"net/url"
 
 	"github.com/spf13/cobra"
 
@@ -32,7 +31,7 @@ func portalView() view[api.Portal] {
 func (a *app) portalCmd() *cobra.Command {
 	list := a.listVerb("list [NODE]", "List the addresses on which nodes accept iSCSI logins",
 		func(ctx context.Context, args []string) error {
-			l, err := get[api.List[api.Portal]](ctx, a, api.PathPortals)
+			l, err := get(ctx, a, api.RouteListPortals)
 			if err != nil {
 				return err
 			}
@@ -65,7 +64,7 @@ is listed under the node that has it now. STATE is one of:
   failed   The portal cannot be opened. REASON shows what is using the port.
   unknown  The node does not report its state.`
 	add := a.verb("add NODE ADDRESS[:PORT]", "Add an iSCSI portal to a node", func(ctx context.Context, args []string) error {
-		p, err := post[api.Portal](ctx, a, api.PathPortals, api.PortalAdd{Node: args[0], Address: args[1]})
+		p, err := call(ctx, a, api.RouteAddPortal, api.PortalAdd{Node: args[0], Address: args[1]})
 		if err != nil {
 			return err
 		}
@@ -82,7 +81,7 @@ are not affected.`
 	add.Example = "  clusteradm portal add n1 192.0.2.11\n  clusteradm portal add n1 [2001:db8::11]:3261"
 	rm := a.verb("rm NODE ADDRESS[:PORT]", "Remove a portal that was added with \"portal add\"",
 		func(ctx context.Context, args []string) error {
-			d, err := a.delete(ctx, api.PathPortals+"/"+url.PathEscape(args[0])+"/"+url.PathEscape(args[1]))
+			d, err := call(ctx, a, api.RouteRemovePortal, api.OfPortal[api.None]{Node: args[0], Address: args[1]})
 			if err != nil {
 				return err
 			}
@@ -96,8 +95,8 @@ logins. As with tgtd, existing sessions stay open. To close them, use
 			if args[2] != "none" && args[2] != "rst" && args[2] != "serve" {
 				return usagef("", "portal takeover: invalid mode %q: must be none, rst or serve", args[2])
 			}
-			d, err := post[api.Done](ctx, a, api.PathPortals+"/"+url.PathEscape(args[0])+"/"+url.PathEscape(args[1])+
-				"/takeover", api.PortalTakeover{Mode: args[2]})
+			d, err := call(ctx, a, api.RouteSetPortalTakeover,
+api.OfPortal[api.PortalTakeover]{Node: args[0], Address: args[1], Body: api.PortalTakeover{Mode: args[2]}})
 			if err != nil {
 				return err
 			}
@@ -118,7 +117,7 @@ A node never takes over an address while another machine responds on it. If an
 address in mode rst moves more than three times in 10 minutes, its takeover is
 suspended for a period that grows each time.`
 	over.Example = "  clusteradm portal takeover n1 192.0.2.11 rst\n  clusteradm portal takeover n1 192.0.2.100 serve"
-	nodes := complete(a, api.PathNodes, func(n api.Node) string { return n.Name })
+	nodes := complete(a, api.RouteListNodes, func(n api.Node) string { return n.Name })
 	list.ValidArgsFunction, add.ValidArgsFunction, rm.ValidArgsFunction, over.ValidArgsFunction = nodes, nodes, nodes, nodes
 	return a.group(&cobra.Command{Use: "portal", Short: "Manage the iSCSI portals of the nodes",
 		Aliases: []string{"portals"}}, list, add, rm, over)

@@ -43,7 +43,7 @@ func problemView() view[api.Problem] {
 
 func (a *app) problemCmd() *cobra.Command {
 	list := a.listVerb("list", "List the current problems and their acknowledgments", func(ctx context.Context, _ []string) error {
-		l, err := getList[api.Problem](ctx, a, api.PathProblems)
+		l, err := getList(ctx, a, api.RouteListProblems)
 		if err != nil {
 			return err
 		}
@@ -65,7 +65,7 @@ func (a *app) problemAckCmd() *cobra.Command {
 	var q api.ProblemAck
 	c := a.verb("ack CODE [NAME]", "Acknowledge a known problem", func(ctx context.Context, args []string) error {
 		q.Code, q.Name = problemArgs(args)
-		d, err := post[api.Done](ctx, a, api.PathProblemsAck, q)
+		d, err := call(ctx, a, api.RouteAcknowledgeProblem, q)
 		if err != nil {
 			return err
 		}
@@ -92,7 +92,7 @@ func (a *app) problemUnackCmd() *cobra.Command {
 	var q api.ProblemSelector
 	c := a.verb("unack CODE [NAME]", "Remove the acknowledgment of a problem", func(ctx context.Context, args []string) error {
 		q.Code, q.Name = problemArgs(args)
-		d, err := post[api.Done](ctx, a, api.PathProblemsUnack, q)
+		d, err := call(ctx, a, api.RouteUnacknowledgeProblem, q)
 		if err != nil {
 			return err
 		}
@@ -108,7 +108,7 @@ func (a *app) problemUnackCmd() *cobra.Command {
 // acknowledged.
 func (a *app) completeProblems(acknowledged bool) completer {
 	return func(c *cobra.Command, args []string, typed string) ([]cobra.Completion, cobra.ShellCompDirective) {
-		words, directive := complete(a, api.PathProblems, func(p api.Problem) string {
+		words, directive := complete(a, api.RouteListProblems, func(p api.Problem) string {
 			switch {
 			case (p.Acknowledgment != nil) != acknowledged:
 			case len(args) == 0:

@@ -20,7 +20,7 @@ func qdiskError(err error) error {
 func (a *app) qdiskCmd() *cobra.Command {
 	create := a.verb("create DEVICE", "Format a device as the cluster's quorum disk, erasing its contents",
 		func(ctx context.Context, args []string) error {
-			s, err := get[api.Status](ctx, a, api.PathStatus)
+			s, err := get(ctx, a, api.RouteGetStatus)
 			if err != nil {
 				return err
 			}

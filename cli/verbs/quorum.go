@@ -37,7 +37,7 @@ func (a *app) quorumCmd() *cobra.Command {
 		if a.format == "name" {
 			return usagef("", "quorum show: -o name is not supported by this command")
 		}
-		q, err := get[api.Quorum](ctx, a, api.PathQuorum)
+		q, err := get(ctx, a, api.RouteGetQuorum)
 		if err != nil {
 			return err
 		}
@@ -80,7 +80,7 @@ func (a *app) twoNodeCmd() *cobra.Command {
 				}
 				q.Secret = b
 			}
-			d, err := post[api.Done](ctx, a, api.PathArbiter, q)
+			d, err := call(ctx, a, api.RouteSetArbiter, q)
 			if err != nil {
 				return err
 			}
@@ -116,7 +116,7 @@ func (a *app) expectedCmd() *cobra.Command {
 			return usagef("clusteradm quorum expected-votes 3",
 				"quorum expected-votes: invalid number %q: must be 1, 3 or 5", args[0])
 		}
-		d, err := post[api.Done](ctx, a, api.PathExpected, api.ExpectedVotes{Votes: n})
+		d, err := call(ctx, a, api.RouteSetExpectedVotes, api.ExpectedVotes{Votes: n})
 		if err != nil {
 			return err
 		}

@@ -31,13 +31,13 @@ func (a *app) rebalanceCmd() *cobra.Command {
 		case stop:
 			ctx, cancel := context.WithTimeout(ctx, a.timeout)
 			defer cancel()
-			d, err := a.delete(ctx, api.PathRebalance)
+			d, err := call(ctx, a, api.RouteStopRebalance, api.None{})
 			if err != nil {
 				return err
 			}
 			return a.printDone(d, "the rebalance is stopped")
 		}
-		r, err := a.relocation(ctx, api.PathRebalance, nil)
+		r, err := getInTime(ctx, a, api.RouteGetRebalance)
 		switch {
 		case err != nil:
 			return err
@@ -53,7 +53,8 @@ func (a *app) rebalanceCmd() *cobra.Command {
 		if noWait {
 			return a.printOutcome(r, "the rebalance is running; to see its progress, run clusteradm cluster rebalance --status")
 		}
-		return a.followRelocation(ctx, r, api.PathRebalance, "the rebalance", "clusteradm cluster rebalance --status")
+		return a.followRelocation(ctx, r, api.RouteGetRebalance.With(api.None{}), "the rebalance",
+			"clusteradm cluster rebalance --status")
 	}
 	c.Long = `Show a plan that moves replicas to separate failure domains and evens out the
 replicas and primaries of the nodes, ask for confirmation, and carry it out. A
@@ -72,7 +73,7 @@ interrupted or the leader changes. Run the command again to keep watching.`
 // planRebalance shows the plan and starts it after a confirmation. The result is idle if nothing
 // was started.
 func (a *app) planRebalance(ctx context.Context, dryRun bool) (api.Relocation, error) {
-	plan, err := a.relocation(ctx, api.PathRebalancePlan, nil)
+	plan, err := getInTime(ctx, a, api.RoutePlanRebalance)
 	if err != nil {
 		return plan, err
 	}
@@ -99,7 +100,7 @@ func (a *app) planRebalance(ctx context.Context, dryRun bool) (api.Relocation, e
 	if err := a.confirm(ctx, "start the rebalance"); err != nil {
 		return plan, err
 	}
-	return a.relocation(ctx, api.PathRebalance, api.RebalanceStart{Plan: plan.Plan})
+	return callInTime(ctx, a, api.RouteStartRebalance, api.RebalanceStart{Plan: plan.Plan})
 }
 
 // waitingMovesWarning returns the lines that warn about the moves of a plan that cannot start yet,

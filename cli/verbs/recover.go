@@ -5,7 +5,6 @@ import (
 	"context"
 	"fmt"
 	"maps"
-	"net/url"
 	"slices"
 	"strings"
 
@@ -66,7 +65,7 @@ confirmed to be off.`
 	f.BoolVar(&r.skipDamaged, "skip-damaged", false, "for a backup: continue past damaged objects, and list the lost ranges")
 	onlyOnce(c, "from", "as", "replicas")
 	a.completeNodes(c, "node")
-	c.ValidArgsFunction = complete(a, api.PathVolumes, func(v api.Volume) string { return v.Name })
+	c.ValidArgsFunction = complete(a, api.RouteListVolumes, func(v api.Volume) string { return v.Name })
 	c.RunE = func(c *cobra.Command, args []string) error {
 		if r.from == "" || len(args) == 0 {
 			for _, flag := range slices.Concat(slices.Sorted(maps.Keys(stepFlags)), []string{"from", "as", "confirm"}) {
@@ -101,17 +100,15 @@ func sourceView(withVolume bool) view[api.RecoverySource] {
 	return view[source]{kind: "RecoverySource", name: func(x source) string { return x.From }, cols: cols}
 }
 
-func recoveryPath(volume string) string { return api.PathRecovery + "/" + url.PathEscape(volume) }
-
 func (a *app) listSources(ctx context.Context, args []string) error {
 	if len(args) == 0 {
-		l, err := getInTime[api.List[api.RecoverySource]](ctx, a, api.PathRecovery)
+		l, err := getInTime(ctx, a, api.RouteListSpareCopies)
 		if err != nil {
 			return err
 		}
 		return printList(a, l, sourceView(true))
 	}
-	s, err := getInTime[api.RecoverySources](ctx, a, recoveryPath(args[0]))
+	s, err := callInTime(ctx, a, api.RouteListRecoverySources, api.RecoveryQuery{Name: args[0]})
 	if err != nil {
 		return err
 	}
@@ -138,7 +135,7 @@ func (a *app) findSource(ctx context.Context, r recoverArgs) (x api.RecoverySour
 	case uuid.Validate(r.from) == nil:
 		x.Step = api.StepExchange
 	}
-	s, err := getInTime[api.RecoverySources](ctx, a, recoveryPath(r.volume)+"?skip_backups=1")
+	s, err := callInTime(ctx, a, api.RouteListRecoverySources, api.RecoveryQuery{Name: r.volume, SkipBackups: true})
 	if err != nil {
 		return x, err
 	}
@@ -206,7 +203,7 @@ func (a *app) chooseReplica(c *cobra.Command, x api.RecoverySource, force bool) 
 	if err := a.confirm(c.Context(), "set aside the replicas of volume "+clean(x.Volume)+" that differ from the one on "+clean(x.From)); err != nil {
 		return err
 	}
-	d, err := postInTime[api.Done](c.Context(), a, volumePath(x.Volume, "verify"), api.VolumeScrub{From: x.From, Force: force})
+	d, err := callInTime(c.Context(), a, api.RouteVerifyVolume, withName(x.Volume, api.VolumeScrub{From: x.From, Force: force}))
 	if err != nil {
 		return err
 	}
@@ -217,7 +214,7 @@ func (a *app) exchange(ctx context.Context, x api.RecoverySource, force bool) er
 	if err := a.confirm(ctx, "replace the contents of volume "+clean(x.Volume)+" with spare copy "+clean(x.From)); err != nil {
 		return err
 	}
-	d, err := postInTime[api.Done](ctx, a, recoveryPath(x.Volume), api.VolumeRecover{From: x.From, Force: force})
+	d, err := callInTime(ctx, a, api.RouteRecoverVolume, withName(x.Volume, api.VolumeRecover{From: x.From, Force: force}))
 	if err != nil {
 		return err
 	}
@@ -232,9 +229,9 @@ func (a *app) restoreSource(c *cobra.Command, r recoverArgs) error {
 	if repository == "" || id == "" {
 		return flagUsage(c, fmt.Sprintf("invalid --from %q: a backup has the form REPOSITORY/ID", r.from))
 	}
-	path, body, err := a.restoreRequest(c, []string{repository, id}, api.BackupRestoreInPlace{BackupRestore: q, Force: r.force}, r.as == "")
+	start, err := a.restoreRequest(c, []string{repository, id}, api.BackupRestoreInPlace{BackupRestore: q, Force: r.force}, r.as == "")
 	if err != nil {
 		return err
 	}
-	return a.runBackupJob(c.Context(), path, body, false)
+	return a.runBackupJob(c.Context(), start, false)
 }

@@ -11,20 +11,9 @@ import (
 	"github.com/blockhouse-san/blockhouse/cli/size"
 )
 
-// relocation reads a rebalance or an evacuation, or starts it if start is not nil. --timeout
-// applies to this one request.
-func (a *app) relocation(ctx context.Context, path string, start any) (api.Relocation, error) {
-	ctx, cancel := context.WithTimeout(ctx, a.timeout)
-	defer cancel()
-	if start != nil {
-		return post[api.Relocation](ctx, a, path, start)
-	}
-	return get[api.Relocation](ctx, a, path)
-}
-
 // followRelocation shows the progress of a relocation until it ends. It gives up if every remaining
 // move is blocked, or the cluster does not respond, for longer than --timeout.
-func (a *app) followRelocation(ctx context.Context, r api.Relocation, path, name, show string) error {
+func (a *app) followRelocation(ctx context.Context, r api.Relocation, read api.Request[api.Relocation], name, show string) error {
 	bar := a.progress()
 	defer bar.clear()
 	if r.State == api.RelocationRunning {
@@ -32,7 +21,7 @@ func (a *app) followRelocation(ctx context.Context, r api.Relocation, path, name
 		loop, lastActive := a.longWait(), time.Now()
 		loop.Interval = 500 * time.Millisecond // each request makes the leader plan the moves
 		var err error
-		r, err = poll.Until(ctx, loop, reader[api.Relocation](a, path), func(r api.Relocation) (bool, error) {
+		r, err = poll.Until(ctx, loop, reader(a, read), func(r api.Relocation) (bool, error) {
 			bar.update("moving replicas", r.Copied, r.Size)
 			if err := blockedRelocation(r, name, show); err == nil {
 				lastActive = time.Now()

@@ -12,7 +12,7 @@ func init() { subcommand("volume", (*app).volumeRenameCmd) }
 
 func (a *app) volumeRenameCmd() *cobra.Command {
 	c := a.verb("rename OLD NEW", "Rename a volume", func(ctx context.Context, args []string) error {
-		v, err := post[api.Volume](ctx, a, volumePath(args[0], "rename"), api.VolumeRename{To: args[1]})
+		v, err := call(ctx, a, api.RouteRenameVolume, withName(args[0], api.VolumeRename{To: args[1]}))
 		if err != nil {
 			return err
 		}
@@ -26,6 +26,6 @@ schedules keep the volume under its new name.
 The command is refused while a host has the volume attached with "disk attach",
 or while a service or a filesystem of "fs create" refers to it by its name.`
 	c.Example = "  clusteradm volume rename v1 mail"
-	c.ValidArgsFunction = complete(a, api.PathVolumes, func(v api.Volume) string { return v.Name })
+	c.ValidArgsFunction = complete(a, api.RouteListVolumes, func(v api.Volume) string { return v.Name })
 	return c
 }

@@ -1,7 +1,6 @@
 package verbs
 
 import (
-	"net/url"
 	"slices"
 
 	"github.com/blockhouse-san/blockhouse/api"
@@ -10,13 +9,13 @@ import (
 // creatingCommands has the commands that create an object.
 var creatingCommands = map[string]objectCommand{
 	"account bind":          {"the binding of account {0} to {1}", withheld, findBinding},
-	"account create":        {"account {0}", refused, listed(api.PathAccounts, accountView())},
+	"account create":        {"account {0}", refused, listed(api.RouteListAccounts, accountView())},
 	"acl add":               {"the ACL entry of target {0}", accepted, findAddedACL},
 	"backup create":         {repeat: never},
-	"backup repository add": {"repository {0}", refused, listed(api.PathRepositories, repositoryView())},
+	"backup repository add": {"repository {0}", refused, listed(api.RouteListRepositories, repositoryView())},
 	"backup restore":        {"volume {2}", withheld, findFilledVolume(2)},
 	"cluster certificate":   {"the certificate in {1}", withheld, findAdminCertificate},
-	"fence device add":      {"fence device {0}", refused, listed(api.PathFenceDevices, fenceDeviceView())},
+	"fence device add":      {"fence device {0}", refused, listed(api.RouteListFenceDevices, fenceDeviceView())},
 	"fs adopt":              {"filesystem {0}", accepted, findMountedFS},
 	"fs create":             {"filesystem {0}", accepted, findMountedFS},
 	"fs host add":           {"the mount of filesystem {0} on {1}", accepted, findFSHost(true)},
@@ -26,18 +25,18 @@ var creatingCommands = map[string]objectCommand{
 	"isns domain add":       {"the member of domain {0}", accepted, findISNSMembers(true)},
 	"join":                  {"the membership of this node", withheld, findJoinedCluster},
 	"lun create":            {"the LUN of volume {0}", accepted, findCreatedLUN},
-	"notify add email":      {"receiver {0}", refused, listed(api.PathReceivers, receiverView())},
-	"notify add webhook":    {"receiver {0}", refused, listed(api.PathReceivers, receiverView())},
+	"notify add email":      {"receiver {0}", refused, listed(api.RouteListReceivers, receiverView())},
+	"notify add webhook":    {"receiver {0}", refused, listed(api.RouteListReceivers, receiverView())},
 	"portal add":            {"portal {1} of node {0}", withheld, findPortal},
-	"schedule add backup":   {"schedule {0}", accepted, fetched(api.PathSchedules)},
-	"schedule add save":     {"schedule {0}", accepted, fetched(api.PathSchedules)},
-	"schedule add scrub":    {"schedule {0}", accepted, fetched(api.PathSchedules)},
-	"schedule add snapshot": {"schedule {0}", accepted, fetched(api.PathSchedules)},
+	"schedule add backup":   {"schedule {0}", accepted, fetched(api.RouteGetSchedule)},
+	"schedule add save":     {"schedule {0}", accepted, fetched(api.RouteGetSchedule)},
+	"schedule add scrub":    {"schedule {0}", accepted, fetched(api.RouteGetSchedule)},
+	"schedule add snapshot": {"schedule {0}", accepted, fetched(api.RouteGetSchedule)},
 	"service add":           {"service {0}", refused, findAddedService},
 	"service snapshot":      {repeat: never},
-	"share create":          {"share {0}", accepted, fetched(api.PathShares)},
-	"share group create":    {"share group {0}", refused, listed(api.PathShareGroups, shareGroupView())},
-	"share user create":     {"share user {0}", refused, listed(api.PathShareUsers, shareUserView())},
+	"share create":          {"share {0}", accepted, fetched(api.RouteGetShare)},
+	"share group create":    {"share group {0}", refused, listed(api.RouteListShareGroups, shareGroupView())},
+	"share user create":     {"share user {0}", refused, listed(api.RouteListShareUsers, shareUserView())},
 	"snapshot clone":        {"volume {last}", accepted, findCreatedVolume},
 	"snapshot create":       {"snapshot {last}", accepted, findSnapshot},
 	"target create":         {"target {0}", accepted, findCreatedTarget},
@@ -56,35 +55,35 @@ var creatingCommands = map[string]objectCommand{
 // removingCommands has the commands that remove an object. Where possible their request is sent in any
 // case, so that no mistake of a lookup leaves an object, such as an access right, in place.
 var removingCommands = map[string]objectCommand{
-	"account delete":           {"account {0}", refused, listed(api.PathAccounts, accountView())},
+	"account delete":           {"account {0}", refused, listed(api.RouteListAccounts, accountView())},
 	"account unbind":           {"the binding of account {0} to {1}", refused, findBinding},
 	"acl remove":               {"the ACL entry of target {0}", refused, findRemovedACL},
 	"backup remove":            {"backup {1}", refused, findBackup},
-	"backup repository remove": {"repository {0}", refused, listed(api.PathRepositories, repositoryView())},
+	"backup repository remove": {"repository {0}", refused, listed(api.RouteListRepositories, repositoryView())},
 	"credential revoke":        {"an unrevoked credential {0}", accepted, findUnrevokedCredential},
-	"fence device rm":          {"fence device {0}", refused, listed(api.PathFenceDevices, fenceDeviceView())},
+	"fence device rm":          {"fence device {0}", refused, listed(api.RouteListFenceDevices, fenceDeviceView())},
 	"fs host remove":           {"the mount of filesystem {0} on {1}", accepted, findFSHost(false)},
-	"fs remove":                {"filesystem {0}", refused, fetched(api.PathManagedFilesystems)},
-	"host remove":              {"host {0}", refused, listed(api.PathHosts, hostView())},
+	"fs remove":                {"filesystem {0}", refused, fetched(api.RouteGetFilesystem)},
+	"host remove":              {"host {0}", refused, listed(api.RouteListHosts, hostView())},
 	"host token revoke":        {"an unrevoked token of host {0}", accepted, findUnrevokedHostToken},
 	"isns control remove":      {"control node {0}", accepted, findISNSControl},
 	"isns domain remove":       {"{last} in the discovery domains", accepted, findISNSMembers(false)},
-	"isns remove":              {"iSNS client {0}", refused, listed(api.PathISNSClients, isnsClientView())},
+	"isns remove":              {"iSNS client {0}", refused, listed(api.RouteListISNSClients, isnsClientView())},
 	"leave":                    {"a membership of this node", withheld, findMembership},
 	"lun delete":               {"the LUN {last}", refused, findDeletedLUN},
-	"node remove":              {"node {0}", refused, fetched(api.PathNodes)},
-	"notify remove":            {"receiver {0}", refused, listed(api.PathReceivers, receiverView())},
+	"node remove":              {"node {0}", refused, fetched(api.RouteGetNode)},
+	"notify remove":            {"receiver {0}", refused, listed(api.RouteListReceivers, receiverView())},
 	"portal rm":                {"portal {1} of node {0}", refused, findPortal},
-	"schedule remove":          {"schedule {0}", refused, fetched(api.PathSchedules)},
-	"service remove":           {"service {0}", refused, fetched(api.PathServices)},
-	"share group remove":       {"share group {0}", refused, listed(api.PathShareGroups, shareGroupView())},
-	"share remove":             {"share {0}", refused, fetched(api.PathShares)},
-	"share user remove":        {"share user {0}", refused, listed(api.PathShareUsers, shareUserView())},
+	"schedule remove":          {"schedule {0}", refused, fetched(api.RouteGetSchedule)},
+	"service remove":           {"service {0}", refused, fetched(api.RouteGetService)},
+	"share group remove":       {"share group {0}", refused, listed(api.RouteListShareGroups, shareGroupView())},
+	"share remove":             {"share {0}", refused, fetched(api.RouteGetShare)},
+	"share user remove":        {"share user {0}", refused, listed(api.RouteListShareUsers, shareUserView())},
 	"snapshot remove":          {"snapshot {last}", refused, findSnapshot},
-	"target delete":            {"target {0}", refused, fetched(api.PathTargets)},
-	"tenant remove":            {"tenant {0}", refused, listed(api.PathTenants, tenantView())},
+	"target delete":            {"target {0}", refused, findTarget},
+	"tenant remove":            {"tenant {0}", refused, listed(api.RouteListTenants, tenantView())},
 	"token revoke":             {"token {0}", refused, findJoinToken},
-	"user remove":              {"user {0}", refused, listed(api.PathUsers, userView())},
+	"user remove":              {"user {0}", refused, listed(api.RouteListUsers, userView())},
 	"volume delete":            {"volume {0}", refused, findDeletedVolume},
 	"volume discard":           {"set-aside replica {0}", refused, findLostVolume},
 	"volume replica remove":    {"the replica of volume {0} on {1}", refused, findReplica},
@@ -100,9 +99,14 @@ func errStale() error {
 	return api.Errorf(api.CodeNoQuorum, "clusteradm status", "there is no quorum, so it is unknown whether the object exists")
 }
 
-// search returns the first item of the list at path that matches, or nil.
-func search[T any](q query, path string, matches func(T) bool) (*T, error) {
-	l, err := get[api.List[T]](q.ctx, q.app, path)
+// search returns the first item in the list of a route that matches, or nil.
+func search[T any](q query, route api.Endpoint[api.None, api.List[T]], matches func(T) bool) (*T, error) {
+	return searchIn(q, listAll(route), matches)
+}
+
+// searchIn is search for a request that has parameters.
+func searchIn[T any](q query, request api.Request[api.List[T]], matches func(T) bool) (*T, error) {
+	l, err := send(q.ctx, q.app, request)
 	if err == nil && l.Stale {
 		err = errStale()
 	}
@@ -112,10 +116,10 @@ func search[T any](q query, path string, matches func(T) bool) (*T, error) {
 	return nil, err
 }
 
-// fetch returns the object at path, or nil if the cluster does not have it. A node that does not know
-// the route, or that has no quorum, responds with another error.
-func fetch[T any](q query, path string) (*T, error) {
-	object, err := get[T](q.ctx, q.app, path)
+// fetch returns the requested object, or nil if the cluster does not have it. A node that does not
+// know the route, or that has no quorum, responds with another error.
+func fetch[Q, T any](q query, route api.Endpoint[Q, T], request Q) (*T, error) {
+	object, err := call(q.ctx, q.app, route, request)
 	switch {
 	case err == nil:
 		return &object, nil
@@ -136,18 +140,18 @@ func shown[T any](q query, object *T, v view[T]) found {
 	return found{exists: true, print: func() error { return printOne(q.app, *object, v) }}
 }
 
-// listed returns the lookup of the item in the list at path that the first argument names.
-func listed[T any](path string, v view[T]) lookup {
+// listed returns the lookup of the item in the list of a route that the first argument names.
+func listed[T any](route api.Endpoint[api.None, api.List[T]], v view[T]) lookup {
 	return func(q query) (found, error) {
-		item, err := search(q, path, func(item T) bool { return v.name(item) == q.args[0] })
+		item, err := search(q, route, func(item T) bool { return v.name(item) == q.args[0] })
 		return shown(q, item, v), err
 	}
 }
 
-// fetched returns the lookup of the object below path that the first argument names.
-func fetched(path string) lookup {
+// fetched returns the lookup of the object that the first argument names.
+func fetched[T any](route api.Endpoint[api.ByName, T]) lookup {
 	return func(q query) (found, error) {
-		return existence(fetch[struct{}](q, path+"/"+url.PathEscape(q.args[0])))
+		return existence(fetch(q, route, api.ByName{Name: q.args[0]}))
 	}
 }
 

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"net/url"
 	"slices"
 	"strconv"
 	"strings"
@@ -16,15 +15,6 @@ import (
 	"github.com/blockhouse-san/blockhouse/cli/size"
 	"github.com/blockhouse-san/blockhouse/internal/advice"
 )
-
-// volumePath returns the API path of a volume or of one of its subresources.
-func volumePath(name string, parts ...string) string {
-	p := api.PathVolumes + "/" + url.PathEscape(name)
-	for _, x := range parts {
-		p += "/" + url.PathEscape(x)
-	}
-	return p
-}
 
 // statusView returns the view of a volume's replication and failover state.
 func statusView() view[api.Volume] {
@@ -158,13 +148,13 @@ func replicaView() view[api.Replica] {
 func (a *app) replicaCmds() []*cobra.Command {
 	status := a.verb("status [NAME]", "Show the replication state of volumes", func(ctx context.Context, args []string) error {
 		if len(args) == 0 {
-			l, err := get[api.List[api.Volume]](ctx, a, api.PathVolumes)
+			l, err := call(ctx, a, api.RouteListVolumes, api.VolumeQuery{})
 			if err != nil {
 				return err
 			}
 			return printList(a, l, statusView())
 		}
-		v, err := get[api.Volume](ctx, a, volumePath(args[0]))
+		v, err := call(ctx, a, api.RouteGetVolume, api.ByName{Name: args[0]})
 		if err != nil {
 			return err
 		}
@@ -187,7 +177,7 @@ func (a *app) replicaCmds() []*cobra.Command {
 				return usagef(advice.Run("volume handover %s --to NODE --stay", args[0]),
 					"volume handover: --stay requires --to")
 			}
-			d, err := post[api.Done](ctx, a, volumePath(args[0], "handover"), to)
+			d, err := call(ctx, a, api.RouteHandOverVolume, withName(args[0], to))
 			if err != nil {
 				return err
 			}
@@ -211,7 +201,7 @@ refused if a host that is logged in has no path to the new primary.`
 		if err := needsUnit("volume resize", int64(sz)); err != nil {
 			return err
 		}
-		v, err := post[api.Volume](ctx, a, volumePath(args[0], "resize"), api.VolumeResize{Size: int64(sz)})
+		v, err := call(ctx, a, api.RouteResizeVolume, withName(args[0], api.VolumeResize{Size: int64(sz)}))
 		if err != nil {
 			return err
 		}
@@ -247,8 +237,8 @@ Specify a size as ` + size.Help + "."
 			if accept != "" && verify.Flags().Changed("wait") {
 				return usagef("", "volume verify: --accept and --wait cannot be used together")
 			}
-			d, err := post[api.Done](ctx, a, volumePath(args[0], "verify"),
-				api.VolumeScrub{Rate: int64(rate), Stop: stop, From: from, Force: forceChoice, Accept: accept})
+			d, err := call(ctx, a, api.RouteVerifyVolume,
+				withName(args[0], api.VolumeScrub{Rate: int64(rate), Stop: stop, From: from, Force: forceChoice, Accept: accept}))
 			if err != nil {
 				return err
 			}
@@ -283,7 +273,7 @@ that no host is logged in.`
 		return a.waitForCheck(ctx, name)
 	})
 
-	volumes := complete(a, api.PathVolumes, func(v api.Volume) string { return v.Name })
+	volumes := complete(a, api.RouteListVolumes, func(v api.Volume) string { return v.Name })
 	out := []*cobra.Command{status, handover, a.replicaCmd(), verify, resize, a.forcePromoteCmd(), a.volumeWaitCmd()}
 	for _, c := range out {
 		if c.Name() != "replica" {
@@ -299,7 +289,7 @@ func (a *app) replicaCmd() *cobra.Command {
 		if len(args) > 1 {
 			q.Node = args[1]
 		}
-		d, err := post[api.Done](ctx, a, volumePath(args[0], "replicas"), q)
+		d, err := call(ctx, a, api.RouteAddReplica, api.ReplicaAddition{Name: args[0], Body: q})
 		if err != nil {
 			return err
 		}
@@ -314,11 +304,8 @@ when the new replica is in sync.`
 			if err := a.confirm(ctx, "erase the replica of volume "+args[0]+" on "+args[1]); err != nil {
 				return err
 			}
-			path := volumePath(args[0], "replicas", args[1])
-			if discardSnapshots {
-				path += "?discard_snapshots=1"
-			}
-			d, err := a.delete(ctx, path)
+			d, err := call(ctx, a, api.RouteRemoveReplica,
+				api.ReplicaRemove{Name: args[0], Node: args[1], DiscardSnapshots: discardSnapshots})
 			if err != nil {
 				return err
 			}
@@ -332,7 +319,7 @@ when the new replica is in sync.`
 			if len(args) > 2 {
 				q.Node = args[2]
 			}
-			d, err := post[api.Done](ctx, a, volumePath(args[0], "replicas"), q)
+			d, err := call(ctx, a, api.RouteAddReplica, api.ReplicaAddition{Name: args[0], Body: q})
 			if err != nil {
 				return err
 			}
@@ -401,7 +388,7 @@ pass --confirm NAME. The cluster records your user name and --reason.`
 
 // promote force-promotes a replica after the user's confirmation. command is the user's command without its options.
 func (a *app) promote(ctx context.Context, command, volume string, q api.VolumeForce) error {
-	v, err := getInTime[api.Volume](ctx, a, volumePath(volume))
+	v, err := callInTime(ctx, a, api.RouteGetVolume, api.ByName{Name: volume})
 	if err != nil {
 		return err
 	}
@@ -409,7 +396,7 @@ func (a *app) promote(ctx context.Context, command, volume string, q api.VolumeF
 		return err
 	}
 	q.Operator, q.Epoch = operator(a.Env), v.Epoch
-	d, err := postInTime[api.Done](ctx, a, volumePath(v.Name, "force"), q)
+	d, err := callInTime(ctx, a, api.RouteForcePromote, withName(v.Name, q))
 	if err != nil {
 		return err
 	}

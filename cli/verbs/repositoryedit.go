@@ -52,7 +52,7 @@ needs --access-key and --secret-key-file. The passphrase cannot change.`
 		}
 		ctx, cancel := context.WithTimeout(c.Context(), a.timeout)
 		defer cancel()
-		r, err := post[api.Repository](ctx, a, repositoryPath(args[0]), q)
+		r, err := call(ctx, a, api.RouteEditRepository, withName(args[0], q))
 		if err != nil {
 			return err
 		}

@@ -75,7 +75,7 @@ func (a *app) reservationCmd() *cobra.Command {
 	}
 	list := a.listVerb("list", "List the SCSI registrations and reservations of each volume",
 		func(ctx context.Context, _ []string) error {
-			l, err := getList[api.Reservation](ctx, a, api.PathReservations)
+			l, err := getList(ctx, a, api.RouteListReservations)
 			if err != nil {
 				return err
 			}

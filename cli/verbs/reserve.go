@@ -14,7 +14,7 @@ const reserveHelp = "allocate all disk space on every replica, so that a full di
 func (a *app) volumeReserveCmd() *cobra.Command {
 	var off bool
 	c := a.verb("reserve NAME", "Reserve the disk space of a volume", func(ctx context.Context, args []string) error {
-		v, err := post[api.Volume](ctx, a, volumePath(args[0], "reserve"), api.VolumeReserve{Reserved: !off})
+		v, err := call(ctx, a, api.RouteReserveVolume, withName(args[0], api.VolumeReserve{Reserved: !off}))
 		if err != nil {
 			return err
 		}

@@ -2,7 +2,6 @@ package verbs
 
 import (
 	"context"
-	"net/url"
 	"slices"
 	"strings"
 	"time"
@@ -41,7 +40,7 @@ repeat it at any time.`
 	c.Example = "  clusteradm upgrade restart-workers\n  clusteradm upgrade restart-workers n2 --allow-pause"
 	c.Flags().BoolVar(&q.AllowPause, "allow-pause", false, "accept a short pause in the I/O of volumes that have one replica")
 	c.Flags().DurationVar(&wait, "wait", 30*time.Minute, "maximum time to wait for the replicas after each node")
-	c.ValidArgsFunction = complete(a, api.PathNodes, func(n api.Node) string { return n.Name })
+	c.ValidArgsFunction = complete(a, api.RouteListNodes, func(n api.Node) string { return n.Name })
 	return c
 }
 
@@ -70,7 +69,7 @@ func (a *app) restartWorkers(ctx context.Context, nodes []string, q api.WorkerRe
 			return a.printDone(api.Done{Message: "no node runs old workers"}, "")
 		}
 		rctx, cancel := context.WithTimeout(ctx, max(a.timeout, workerRestartTime))
-		d, err := post[api.Done](rctx, a, api.PathOldWorkers+"/"+url.PathEscape(nodes[i]), q)
+		d, err := call(rctx, a, api.RouteRestartWorkers, withName(nodes[i], q))
 		cancel()
 		tried = append(tried, nodes[i])
 		switch {
@@ -89,7 +88,7 @@ func (a *app) restartWorkers(ctx context.Context, nodes []string, q api.WorkerRe
 // awaitRestart waits until the workers of the next node may restart. It returns an error if one of the
 // nodes in done still runs old workers.
 func (a *app) awaitRestart(ctx context.Context, wait time.Duration, done []string) (api.OldWorkers, error) {
-	st, err := awaitObstacles(ctx, a, api.PathOldWorkers, wait, restartObstacles)
+	st, err := awaitObstacles(ctx, a, api.RouteGetOldWorkers, api.None{}, wait, restartObstacles)
 	if err != nil {
 		return st, err
 	}

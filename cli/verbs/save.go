@@ -54,7 +54,7 @@ in a restore, so save again after you change the configuration.`
 		}
 		ctx, cancel := context.WithTimeout(c.Context(), a.timeout)
 		defer cancel()
-		st, err := get[api.Status](ctx, a, api.PathStatus)
+		st, err := get(ctx, a, api.RouteGetStatus)
 		if err != nil {
 			return err
 		}
@@ -87,7 +87,7 @@ in a restore, so save again after you change the configuration.`
 func (a *app) postSave(ctx context.Context, q api.Save) (api.Saved, error) {
 	ctx, cancel := context.WithTimeout(ctx, a.timeout)
 	defer cancel()
-	return post[api.Saved](ctx, a, api.PathSave, q)
+	return call(ctx, a, api.RouteSaveCluster, q)
 }
 
 // checkWritable returns an error if path is a directory, or if no data can be written next to it.
@@ -133,7 +133,7 @@ func (a *app) restore(ctx context.Context, name string, r restoreArgs) error {
 	q := api.Restore{File: b, Passphrase: phrase, Operator: operator(a.Env), Reason: r.reason, RollbackOptions: r.options}
 	pctx, cancel := context.WithTimeout(ctx, a.timeout)
 	defer cancel()
-	p, err := post[api.RestorePlan](pctx, a, api.PathRestorePlan, q)
+	p, err := call(pctx, a, api.RoutePlanRestore, q)
 	if err != nil {
 		return err
 	}
@@ -154,7 +154,7 @@ func (a *app) restore(ctx context.Context, name string, r restoreArgs) error {
 	}
 	rctx, cancel := context.WithTimeout(ctx, a.timeout)
 	defer cancel()
-	d, err := post[api.Done](rctx, a, api.PathRestore, q)
+	d, err := call(rctx, a, api.RouteRestoreCluster, q)
 	if err != nil && p.Lives != "" && api.AsError(err).Code == api.CodeTimeout {
 		// A node reports a quorum until its lease expires, even if the voters have just been lost.
 		return api.Errorf(api.CodeTimeout, "clusteradm status, on "+p.Lives+"; if that node has lost its quorum, repeat the command",

@@ -5,7 +5,6 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"net/url"
 	"slices"
 	"strconv"
 	"time"
@@ -19,8 +18,6 @@ import (
 )
 
 func init() { noun((*app).scheduleCmd) }
-
-func schedulePath(name string) string { return api.PathSchedules + "/" + url.PathEscape(name) }
 
 // runSummary formats the counts of a run.
 func runSummary(r api.ScheduleRun) string {
@@ -118,7 +115,7 @@ func printRuns(w io.Writer, a *app, s api.Schedule) {
 
 func (a *app) scheduleCmd() *cobra.Command {
 	list := a.listVerb("list", "List the schedules with their last and next runs", func(ctx context.Context, _ []string) error {
-		l, err := getList[api.Schedule](ctx, a, api.PathSchedules)
+		l, err := getList(ctx, a, api.RouteListSchedules)
 		if err != nil {
 			return err
 		}
@@ -126,23 +123,23 @@ func (a *app) scheduleCmd() *cobra.Command {
 	})
 	show := a.verb("show NAME", "Show a schedule and the results of its recent runs",
 		func(ctx context.Context, args []string) error {
-			s, err := get[api.Schedule](ctx, a, schedulePath(args[0]))
+			s, err := call(ctx, a, api.RouteGetSchedule, api.ByName{Name: args[0]})
 			if err != nil {
 				return err
 			}
 			return printOne(a, s, scheduleView())
 		})
 	stop := a.verb("stop NAME", "Stop the current run of a schedule", func(ctx context.Context, args []string) error {
-		d, err := post[api.Done](ctx, a, schedulePath(args[0])+"/stop", nil)
+		d, err := call(ctx, a, api.RouteStopSchedule, api.ByName{Name: args[0]})
 		if err != nil {
 			return err
 		}
 		return a.printDone(d, "")
 	})
-	remove := a.deleteVerb("remove NAME", "Remove a schedule and stop its run; saved files are kept", api.PathSchedules, "")
+	remove := a.deleteVerb("remove NAME", "Remove a schedule and stop its run; saved files are kept", byName(api.RouteRemoveSchedule))
 	run, edit := a.scheduleRunCmd(), a.scheduleEditCmd()
 	for _, c := range []*cobra.Command{show, edit, run, stop, remove} {
-		c.ValidArgsFunction = complete(a, api.PathSchedules, func(s api.Schedule) string { return s.Name })
+		c.ValidArgsFunction = complete(a, api.RouteListSchedules, func(s api.Schedule) string { return s.Name })
 	}
 	return a.group(&cobra.Command{Use: "schedule", Short: "Manage regular snapshots, backups, scrubs and saves of the cluster"},
 		a.scheduleAddCmd(), list, show, edit, run, stop, remove)
@@ -160,7 +157,7 @@ and fails unless the run succeeds. The run continues if you interrupt it.`
 	c.RunE = func(c *cobra.Command, args []string) error {
 		ctx, cancel := context.WithTimeout(c.Context(), a.timeout)
 		defer cancel()
-		s, err := post[api.Schedule](ctx, a, schedulePath(args[0])+"/run", nil)
+		s, err := call(ctx, a, api.RouteRunSchedule, api.ByName{Name: args[0]})
 		if err != nil {
 			return err
 		}
@@ -185,7 +182,7 @@ and fails unless the run succeeds. The run continues if you interrupt it.`
 // --timeout, because the run survives a change of the leader.
 func (a *app) awaitRun(ctx context.Context, name string, number uint64) (s api.Schedule, run api.ScheduleRun, err error) {
 	lastSeen := time.Now()
-	s, err = poll.Until(ctx, a.longWait(), reader[api.Schedule](a, schedulePath(name)), func(s api.Schedule) (bool, error) {
+	s, err = poll.Until(ctx, a.longWait(), reader(a, api.RouteGetSchedule.With(api.ByName{Name: name})), func(s api.Schedule) (bool, error) {
 		if i := slices.IndexFunc(s.Runs, func(r api.ScheduleRun) bool { return r.Number == number }); i >= 0 {
 			run, lastSeen = s.Runs[i], time.Now()
 			return run.State != api.RunRunning, nil

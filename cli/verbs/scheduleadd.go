@@ -38,7 +38,7 @@ func (a *app) scheduleAddJobCmd(kind, short, long string, job func(*cobra.Comman
 		if q.ScheduleJob, err = job(c); err != nil {
 			return err
 		}
-		s, err := post[api.Schedule](ctx, a, api.PathSchedules, q)
+		s, err := call(ctx, a, api.RouteCreateSchedule, q)
 		if err != nil {
 			return err
 		}

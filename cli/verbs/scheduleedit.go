@@ -84,7 +84,7 @@ removes them. While a run is in progress, only --when can change.
 		}
 		ctx, cancel := context.WithTimeout(c.Context(), a.timeout)
 		defer cancel()
-		s, err := post[api.Schedule](ctx, a, schedulePath(args[0]), q)
+		s, err := call(ctx, a, api.RouteEditSchedule, withName(args[0], q))
 		if err != nil {
 			return err
 		}

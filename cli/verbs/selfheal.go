@@ -40,9 +40,9 @@ func (a *app) selfHealCmd() *cobra.Command {
 			}
 			var s api.SelfHealing
 			if req == (api.SelfHealingSet{}) {
-				s, err = get[api.SelfHealing](ctx, a, api.PathSelfHealing)
+				s, err = get(ctx, a, api.RouteGetSelfHealing)
 			} else {
-				s, err = post[api.SelfHealing](ctx, a, api.PathSelfHealing, req)
+				s, err = call(ctx, a, api.RouteSetSelfHealing, req)
 			}
 			if err != nil {
 				return err

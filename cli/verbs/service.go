@@ -3,7 +3,6 @@ package verbs
 import (
 	"cmp"
 	"context"
-	"net/url"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -49,8 +48,6 @@ func serviceView() view[api.Service] {
 	}
 }
 
-func servicePath(name string) string { return api.PathServices + "/" + url.PathEscape(name) }
-
 // serviceWait polls a service until done returns true, and then prints the service. If the service
 // cannot reach that state, it returns an error with the reason.
 func (a *app) serviceWait(ctx context.Context, name string, done func(api.Service) bool) error {
@@ -62,7 +59,7 @@ func (a *app) serviceWait(ctx context.Context, name string, done func(api.Servic
 }
 
 func (a *app) serviceUntil(ctx context.Context, name string, done func(api.Service) bool) (api.Service, error) {
-	s, err := poll.Until(ctx, shortWait(), reader[api.Service](a, servicePath(name)), func(s api.Service) (bool, error) {
+	s, err := poll.Until(ctx, shortWait(), reader(a, api.RouteGetService.With(api.ByName{Name: name})), func(s api.Service) (bool, error) {
 		if ok := done(s); ok || !isBlocked(s) {
 			return ok, nil
 		}
@@ -92,7 +89,7 @@ func isBlocked(s api.Service) bool {
 // serviceMove moves a service to node. If the service cannot run there, it withdraws the request,
 // so that the service does not move unexpectedly later.
 func (a *app) serviceMove(ctx context.Context, name, node string, force bool) error {
-	was, err := post[api.Service](ctx, a, servicePath(name), api.ServiceChange{To: node, Force: force})
+	was, err := call(ctx, a, api.RouteChangeService, withName(name, api.ServiceChange{To: node, Force: force}))
 	if err != nil {
 		return err
 	}
@@ -105,7 +102,7 @@ func (a *app) serviceMove(ctx context.Context, name, node string, force bool) er
 	if s.Node == node {
 		return printOne(a, s, serviceView())
 	}
-	if _, err := post[api.Service](ctx, a, servicePath(name), api.ServiceChange{To: s.Node}); err != nil {
+	if _, err := call(ctx, a, api.RouteChangeService, withName(name, api.ServiceChange{To: s.Node})); err != nil {
 		return err
 	}
 	why := s.Why
@@ -117,7 +114,7 @@ func (a *app) serviceMove(ctx context.Context, name, node string, force bool) er
 }
 
 func (a *app) serviceChange(ctx context.Context, name string, c api.ServiceChange, done func(api.Service) bool) error {
-	if _, err := post[api.Service](ctx, a, servicePath(name), c); err != nil {
+	if _, err := call(ctx, a, api.RouteChangeService, withName(name, c)); err != nil {
 		return err
 	}
 	return a.serviceWait(ctx, name, done)
@@ -128,7 +125,7 @@ func isRunning(s api.Service) bool { return s.State == api.ServiceStarted }
 func (a *app) serviceCmd() *cobra.Command {
 	yes, no := true, false
 	list := a.listVerb("list", "List the services and their states", func(ctx context.Context, _ []string) error {
-		l, err := getList[api.Service](ctx, a, api.PathServices)
+		l, err := getList(ctx, a, api.RouteListServices)
 		if err != nil {
 			return err
 		}
@@ -136,7 +133,7 @@ func (a *app) serviceCmd() *cobra.Command {
 	})
 	show := a.verb("show NAME", "Show the state, resources and settings of a service",
 		func(ctx context.Context, args []string) error {
-			s, err := get[api.Service](ctx, a, servicePath(args[0]))
+			s, err := call(ctx, a, api.RouteGetService, api.ByName{Name: args[0]})
 			if err != nil {
 				return err
 			}
@@ -166,7 +163,7 @@ data.
 A service with --failback moves to a more preferred node the next time that such
 a node returns after being offline.`
 	restart := a.verb("restart NAME", "Restart a service on the same node", func(ctx context.Context, args []string) error {
-		was, err := get[api.Service](ctx, a, servicePath(args[0]))
+		was, err := call(ctx, a, api.RouteGetService, api.ByName{Name: args[0]})
 		if err != nil {
 			return err
 		}
@@ -178,7 +175,7 @@ a node returns after being offline.`
 	freeze := a.verb("freeze NAME", "Suspend the management of a service for maintenance",
 		func(ctx context.Context, args []string) error {
 			on := !off
-			s, err := post[api.Service](ctx, a, servicePath(args[0]), api.ServiceChange{Frozen: &on})
+			s, err := call(ctx, a, api.RouteChangeService, withName(args[0], api.ServiceChange{Frozen: &on}))
 			if err != nil {
 				return err
 			}
@@ -191,14 +188,14 @@ The service still stops when clusterd stops on its node.
 Use --off to unfreeze the service.`
 	freeze.Flags().BoolVar(&off, "off", false, "unfreeze the service, so that the cluster manages it again")
 	rm := a.verb("remove NAME", "Remove a stopped service", func(ctx context.Context, args []string) error {
-		d, err := a.delete(ctx, servicePath(args[0]))
+		d, err := call(ctx, a, api.RouteRemoveService, api.ByName{Name: args[0]})
 		if err != nil {
 			return err
 		}
 		return a.printDone(d, "service "+args[0]+" is removed")
 	})
 	edit := a.withLongTimeout(a.serviceEditCmd())
-	names := complete(a, api.PathServices, func(s api.Service) string { return s.Name })
+	names := complete(a, api.RouteListServices, func(s api.Service) string { return s.Name })
 	for _, c := range []*cobra.Command{show, edit, start, stop, move, restart, freeze, rm} {
 		c.ValidArgsFunction = names
 	}
@@ -213,11 +210,7 @@ Use --off to unfreeze the service.`
 func (a *app) servicePlanCmd() *cobra.Command {
 	var what []string
 	c := a.verb("plan", "Simulate where services would run after a change", func(ctx context.Context, _ []string) error {
-		path := api.PathServicePlan
-		if len(what) > 0 {
-			path += "?if=" + url.QueryEscape(strings.Join(what, ","))
-		}
-		l, err := get[api.List[api.ServicePlan]](ctx, a, path)
+		l, err := call(ctx, a, api.RoutePlanServices, api.ServicePlanQuery{If: strings.Join(what, ",")})
 		if err != nil {
 			return err
 		}

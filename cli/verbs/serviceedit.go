@@ -36,7 +36,7 @@ func (a *app) serviceAddCmd() *cobra.Command {
 		// Release 0.2.0 understands the request as long as it has no settings.
 		edit.Add, edit.Nodes, edit.Failback = nil, nil, nil
 		q.Settings = edit
-		if _, err := post[api.Service](ctx, a, api.PathServices, q); err != nil {
+		if _, err := call(ctx, a, api.RouteAddService, q); err != nil {
 			return err
 		}
 		s, err := a.serviceUntil(ctx, q.Name, func(s api.Service) bool { return disabled || isRunning(s) })
@@ -76,7 +76,7 @@ func (a *app) serviceEditCmd() *cobra.Command {
 	var flags serviceFlags
 	c := a.verb("edit NAME", "Change the resources or the settings of a service",
 		func(ctx context.Context, args []string) error {
-			was, err := get[api.Service](ctx, a, servicePath(args[0]))
+			was, err := call(ctx, a, api.RouteGetService, api.ByName{Name: args[0]})
 			if err != nil {
 				return err
 			}
@@ -88,7 +88,7 @@ func (a *app) serviceEditCmd() *cobra.Command {
 				return usagef("clusteradm service edit --help", "service edit: no change was specified")
 			}
 			q.RequestID = uuid.NewString()
-			s, err := post[api.Service](ctx, a, servicePath(args[0])+"/edit", q)
+			s, err := call(ctx, a, api.RouteEditService, withName(args[0], q))
 			if err != nil {
 				return err
 			}

@@ -32,7 +32,7 @@ func (a *app) evacuate(ctx context.Context, on bool) error {
 	var deadline time.Time
 	loop := poll.Loop{Interval: pollInterval, Request: requestTime, Patience: requestTime, FirstMustSucceed: true}
 	_, err := poll.Until(ctx, loop, func(ctx context.Context) (api.ServiceEvacuation, error) {
-		e, err := post[api.ServiceEvacuation](ctx, a, api.PathServiceEvacuation, api.ServiceEvacuation{On: on})
+		e, err := call(ctx, a, api.RouteEvacuateServices, api.ServiceEvacuation{On: on})
 		// This request needs no quorum, so that code means that the node belongs to no cluster.
 		if err != nil && (api.AsError(err).Code == api.CodeUnreachable || api.AsError(err).Code == api.CodeNoQuorum) {
 			_, err = fmt.Fprintln(a.Err, "nothing to do:", api.AsError(err).Message)

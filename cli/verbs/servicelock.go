@@ -3,7 +3,6 @@ package verbs
 import (
 	"context"
 	"fmt"
-	"net/url"
 
 	"github.com/spf13/cobra"
 
@@ -31,7 +30,7 @@ service does not fail over and stays stopped.`
 	release := a.verb("release NAME", "Confirm that a service is no longer running on its lost node",
 		func(ctx context.Context, args []string) error {
 			q.Operator = operator(a.Env)
-			s, err := post[api.Service](ctx, a, servicePath(args[0])+"/release", q)
+			s, err := call(ctx, a, api.RouteReleaseService, withName(args[0], q))
 			if err != nil {
 				return err
 			}
@@ -47,7 +46,7 @@ its data. To confirm that the whole node is down, use "clusteradm fence_manual".
 	release.Flags().StringVar(&q.Confirm, "confirm", "",
 		"name of the node on which you have verified that the service is not running")
 	release.Flags().StringVar(&q.Reason, "reason", "", "record how you verified that the service is not running")
-	release.ValidArgsFunction = complete(a, api.PathServices, func(s api.Service) string { return s.Name })
+	release.ValidArgsFunction = complete(a, api.RouteListServices, func(s api.Service) string { return s.Name })
 	return []*cobra.Command{lock, unlock, release, a.serviceEvacuateCmd()}
 }
 
@@ -56,7 +55,7 @@ func (a *app) lockServices(ctx context.Context, on bool) error {
 	if on {
 		q.By = operator(a.Env)
 	}
-	l, err := post[api.ServiceLock](ctx, a, api.PathServiceLock, q)
+	l, err := call(ctx, a, api.RouteSetServiceLock, q)
 	if err != nil {
 		return err
 	}
@@ -75,7 +74,7 @@ func (a *app) lockServices(ctx context.Context, on bool) error {
 func (a *app) nodeStandbyCmd() *cobra.Command {
 	var off bool
 	c := a.verb("standby NAME", "Move all services off a node for maintenance", func(ctx context.Context, args []string) error {
-		d, err := post[api.Done](ctx, a, api.PathNodes+"/"+url.PathEscape(args[0])+"/standby", api.NodeStandby{On: !off})
+		d, err := call(ctx, a, api.RouteSetStandby, withName(args[0], api.NodeStandby{On: !off}))
 		if err != nil {
 			return err
 		}
@@ -102,7 +101,7 @@ Use --off to end standby. Services move back automatically only if they have
 --failback.`
 	c.Example = "  clusteradm node standby n1\n  clusteradm node standby --off n1"
 	c.Flags().BoolVar(&off, "off", false, "end standby, so that the node can run services again")
-	c.ValidArgsFunction = complete(a, api.PathNodes, func(n api.Node) string { return n.Name })
+	c.ValidArgsFunction = complete(a, api.RouteListNodes, func(n api.Node) string { return n.Name })
 	return c
 }
 
@@ -110,7 +109,7 @@ Use --off to end standby. Services move back automatically only if they have
 // run, and returns the remaining services.
 func (a *app) waitForStandby(ctx context.Context, node string) (stay []api.Service, err error) {
 	var goes string
-	_, err = poll.Until(ctx, shortWait(), reader[api.List[api.Service]](a, api.PathServices),
+	_, err = poll.Until(ctx, shortWait(), reader(a, api.RouteListServices.With(api.None{})),
 		func(l api.List[api.Service]) (bool, error) {
 			stay, goes = nil, ""
 			for _, s := range l.Items {

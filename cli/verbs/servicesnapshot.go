@@ -2,7 +2,6 @@ package verbs
 
 import (
 	"context"
-	"net/url"
 
 	"github.com/google/uuid"
 	"github.com/spf13/cobra"
@@ -25,7 +24,7 @@ func (a *app) serviceSnapshotCmd() (c *cobra.Command) {
 			if req.Labels, err = parseLabels(c, labels); err != nil {
 				return err
 			}
-			g, err := post[api.SnapshotGroup](ctx, a, api.PathServices+"/"+url.PathEscape(args[0])+"/snapshot", req)
+			g, err := call(ctx, a, api.RouteSnapshotService, withName(args[0], req))
 			if err != nil {
 				return err
 			}
@@ -40,6 +39,6 @@ If the freeze ends before the snapshot is complete, the command fails.`
 	c.Example = "  clusteradm service snapshot db before-upgrade"
 	c.Flags().DurationVar(&req.MaxFreeze, "max-freeze", api.DefaultFreeze, "longest time to hold the service's writes: 1s to 45s")
 	c.Flags().StringArrayVar(&labels, "label", nil, "set the label `KEY=VALUE`; may be repeated")
-	c.ValidArgsFunction = complete(a, api.PathServices, func(s api.Service) string { return s.Name })
+	c.ValidArgsFunction = complete(a, api.RouteListServices, func(s api.Service) string { return s.Name })
 	return a.withLongTimeout(c)
 }

@@ -49,7 +49,7 @@ func (a *app) sessionCmd() *cobra.Command {
 		},
 	}
 	list := a.listVerb("list", "List the iSCSI sessions of every node", func(ctx context.Context, _ []string) error {
-		l, err := getList[api.Session](ctx, a, api.PathSessions)
+		l, err := getList(ctx, a, api.RouteListSessions)
 		if err != nil {
 			return err
 		}
@@ -67,7 +67,7 @@ func (a *app) sessionCmd() *cobra.Command {
 			if err := a.confirm(ctx, "close session "+args[1]+" on "+args[0]+" and abort its commands"); err != nil {
 				return err
 			}
-			d, err := a.delete(ctx, sessionPath(args[0], tsih))
+			d, err := call(ctx, a, api.RouteKillSession, api.SessionKill{Node: args[0], TSIH: strconv.Itoa(int(tsih))})
 			if err != nil {
 				return err
 			}
@@ -78,7 +78,7 @@ TSIH of each session.
 
 Initiators log in again automatically. To keep an initiator out, first remove it
 from the target's ACL with "clusteradm acl remove".`
-	kill.ValidArgsFunction = complete(a, api.PathNodes, func(n api.Node) string { return n.Name })
+	kill.ValidArgsFunction = complete(a, api.RouteListNodes, func(n api.Node) string { return n.Name })
 	return a.group(&cobra.Command{Use: "session", Short: "Manage iSCSI sessions"}, list, a.sessionShowCmd(v), kill)
 }
 

@@ -36,7 +36,7 @@ func hostPathsView() view[api.HostPaths] {
 
 func (a *app) sessionPathsCmd() *cobra.Command {
 	c := a.listVerb("paths", "List the nodes and LUNs that each initiator has used", func(ctx context.Context, _ []string) error {
-		l, err := getList[api.HostPaths](ctx, a, api.PathHostPaths)
+		l, err := getList(ctx, a, api.RouteListHostPaths)
 		if err != nil {
 			return err
 		}
@@ -54,7 +54,7 @@ func (a *app) sessionForgetCmd() *cobra.Command {
 	var q api.HostPathsForget
 	c := a.verb("forget INITIATOR", "Delete the recorded paths of an initiator", func(ctx context.Context, args []string) error {
 		q.Initiator = args[0]
-		d, err := post[api.Done](ctx, a, api.PathHostPaths+"/forget", q)
+		d, err := call(ctx, a, api.RouteForgetHostPaths, q)
 		if err != nil {
 			return err
 		}

@@ -34,7 +34,7 @@ func refusedLoginView() view[api.RefusedLogin] {
 
 func (a *app) sessionRefusedCmd() *cobra.Command {
 	c := a.listVerb("refused", "List the initiators whose login was refused recently", func(ctx context.Context, _ []string) error {
-		l, err := getList[api.RefusedLogin](ctx, a, api.PathRefusedLogins)
+		l, err := getList(ctx, a, api.RouteListRefusedLogins)
 		if err != nil {
 			return err
 		}
@@ -64,11 +64,11 @@ const maxAdmissions = 5
 // suggestAdmission prints the commands that would admit refused initiators. It prints nothing if it
 // cannot read the targets, because the list is complete without the suggestions.
 func (a *app) suggestAdmission(ctx context.Context, refused []api.RefusedLogin) {
-	targets, err := get[api.List[api.Target]](ctx, a, api.PathTargets)
+	targets, err := get(ctx, a, api.RouteListTargets)
 	if err != nil {
 		return
 	}
-	disks, err := get[api.List[api.Disk]](ctx, a, api.PathDisks)
+	disks, err := get(ctx, a, api.RouteListDisks)
 	if err != nil {
 		return
 	}

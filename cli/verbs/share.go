@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net/url"
 	"slices"
 	"strconv"
 	"strings"
@@ -27,19 +26,18 @@ const sharePollInterval = 250 * time.Millisecond
 // shareFilesWait is how long a command waits for a file server to update the permissions of existing files.
 const shareFilesWait = 30 * time.Second
 
-func sharePath(name string) string { return api.PathShares + "/" + url.PathEscape(name) }
-
 func (a *app) shareCmd() *cobra.Command {
 	show := a.verb("show NAME", "Show a share and its connected clients", func(ctx context.Context, args []string) error {
 		return a.showShare(ctx, args[0])
 	})
 	edit, adopt := a.shareEditCmd(), a.shareAdoptCmd()
-	remove := a.shareRemoveVerb("share", api.PathShares, "Stop serving a share, and keep its files")
+	remove := a.shareRemoveVerb("share", api.RouteRemoveShare, "Stop serving a share, and keep its files")
 	for _, c := range []*cobra.Command{show, edit, adopt, remove} {
-		c.ValidArgsFunction = complete(a, api.PathShares, shareView().name)
+		c.ValidArgsFunction = complete(a, api.RouteListShares, shareView().name)
 	}
 	return a.group(&cobra.Command{Use: "share", Short: "Manage NFS and SMB shares and their users"}, a.shareCreateCmd(),
-		shareListVerb(a, "List the shares", api.PathShares, shareView()), show, edit, adopt, remove, a.shareUserCmd(), a.shareGroupCmd())
+		a.listVerb("list", "List the shares", listPrinter(a, api.RouteListShares, shareView())),
+show, edit, adopt, remove, a.shareUserCmd(), a.shareGroupCmd())
 }
 
 func shareView() view[api.Share] {
@@ -100,7 +98,7 @@ func printShareDetails(w io.Writer, _ *app, s api.Share) {
 }
 
 func (a *app) showShare(ctx context.Context, name string) error {
-	s, err := get[api.Share](ctx, a, sharePath(name))
+	s, err := call(ctx, a, api.RouteGetShare, api.ByName{Name: name})
 	if err != nil {
 		return err
 	}
@@ -113,7 +111,7 @@ func (a *app) showShare(ctx context.Context, name string) error {
 func (a *app) awaitShares(ctx context.Context, service string, files bool) error {
 	why := "the cluster does not respond"
 	var pendingSince time.Time
-	_, err := poll.Until(ctx, poll.Loop{Interval: sharePollInterval}, reader[api.List[api.Share]](a, api.PathShares),
+	_, err := poll.Until(ctx, poll.Loop{Interval: sharePollInterval}, reader(a, api.RouteListShares.With(api.None{})),
 		func(l api.List[api.Share]) (bool, error) {
 			i := slices.IndexFunc(l.Items, func(s api.Share) bool {
 				return cmp.Or(service, s.Service) == s.Service &&
@@ -163,13 +161,13 @@ func (a *app) shareCreateCmd() *cobra.Command {
 		case changed("replicas") && server.Replicas < 1:
 			return usagef(help, "share create: invalid --replicas %d: must be 1 to 3", server.Replicas)
 		}
-		err := a.changeShare(ctx, api.PathShares, q, q.Server != nil)
+		err := a.changeShare(ctx, api.RouteCreateShare.With(q), q.Server != nil)
 		// The cluster waits for the service on an existing volume, but only for as long as a request may take.
 		if e := (*api.Error)(nil); server.Volume != "" && errors.As(err, &e) && e.Code == api.CodeTimeout && ctx.Err() == nil {
 			if _, err := a.serviceUntil(ctx, cmp.Or(q.Service, q.Name), isRunning); err != nil {
 				return err
 			}
-			return a.changeShare(ctx, api.PathShares, q, true)
+			return a.changeShare(ctx, api.RouteCreateShare.With(q), true)
 		}
 		return err
 	})
@@ -201,9 +199,9 @@ anything, and it is safe to repeat after an interruption.`
 	return a.withLongTimeout(c)
 }
 
-// changeShare posts a request, waits until it is in effect, and prints the share.
-func (a *app) changeShare(ctx context.Context, path string, request any, awaitService bool) error {
-	s, err := post[api.Share](ctx, a, path, request)
+// changeShare sends a request, waits until it is in effect, and prints the share.
+func (a *app) changeShare(ctx context.Context, request api.Request[api.Share], awaitService bool) error {
+	s, err := send(ctx, a, request)
 	if err != nil {
 		return err
 	}
@@ -224,7 +222,7 @@ func (a *app) shareEditCmd() *cobra.Command {
 		if q == (api.ShareSettings{}) {
 			return usagef("clusteradm share edit --help", "share edit: no setting was given")
 		}
-		return a.changeShare(ctx, sharePath(args[0]), q, false)
+		return a.changeShare(ctx, api.RouteEditShare.With(withName(args[0], q)), false)
 	})
 	c.Long = `Change a share. A flag that takes a list replaces the whole list. Only the
 clients whose rights change are interrupted.`
@@ -238,7 +236,7 @@ func (a *app) shareAdoptCmd() *cobra.Command {
 		if err := a.confirm(ctx, "let all writers of share "+clean(args[0])+" change every file that others may read"); err != nil {
 			return err
 		}
-		return a.changeShare(ctx, sharePath(args[0])+"/adopt", nil, false)
+		return a.changeShare(ctx, api.RouteAdoptShare.With(api.ByName{Name: args[0]}), false)
 	})
 	c.Long = `Give the share's permissions to its top directory, and to each file and directory
 that others may read. The share's writers can then do what the owner can. Owners
@@ -251,26 +249,16 @@ has returned, and share show reports it as pending.`
 	return a.withLongTimeout(c)
 }
 
-func shareListVerb[T any](a *app, short, path string, v view[T]) *cobra.Command {
-	return a.listVerb("list", short, func(ctx context.Context, _ []string) error {
-		l, err := getList[T](ctx, a, path)
-		if err != nil {
-			return err
-		}
-		return printList(a, l, v)
-	})
-}
-
-func (a *app) shareRemoveVerb(kind, path, short string) *cobra.Command {
+func (a *app) shareRemoveVerb(kind string, route api.Endpoint[api.ByName, api.Done], short string) *cobra.Command {
 	return a.withLongTimeout(a.verb("remove NAME", short, func(ctx context.Context, args []string) error {
 		var share api.Share // it stays empty for users and groups, which concern all services
-		if path == api.PathShares {
-			share, _ = get[api.Share](ctx, a, sharePath(args[0])) // the removal reports the same error
+		if route == api.RouteRemoveShare {
+			share, _ = call(ctx, a, api.RouteGetShare, api.ByName{Name: args[0]}) // the removal reports the same error
 		}
 		if err := a.confirm(ctx, "remove "+kind+" "+clean(args[0])); err != nil {
 			return err
 		}
-		done, err := a.delete(ctx, path+"/"+url.PathEscape(args[0]))
+		done, err := call(ctx, a, route, api.ByName{Name: args[0]})
 		if err != nil {
 			return err
 		}

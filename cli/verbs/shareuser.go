@@ -3,7 +3,6 @@ package verbs
 import (
 	"context"
 	"fmt"
-	"net/url"
 	"slices"
 
 	"github.com/spf13/cobra"
@@ -27,8 +26,8 @@ func shareUserView() view[api.ShareUser] {
 
 func (a *app) shareUserCmd() *cobra.Command {
 	return a.group(&cobra.Command{Use: "user", Short: "Manage the users of shares"}, a.shareUserCreateCmd(),
-		shareListVerb(a, "List the users of shares", api.PathShareUsers, shareUserView()), a.shareUserEditCmd(),
-		a.shareRemoveVerb("share user", api.PathShareUsers, "Remove a user of shares, and keep the user's files"))
+		a.listVerb("list", "List the users of shares", listPrinter(a, api.RouteListShareUsers, shareUserView())), a.shareUserEditCmd(),
+		a.shareRemoveVerb("share user", api.RouteRemoveShareUser, "Remove a user of shares, and keep the user's files"))
 }
 
 // shareUserFlags are the flags that "share user create" and "share user edit" have in common.
@@ -61,10 +60,10 @@ func (u *shareUserFlags) readPassword(ctx context.Context, a *app, command strin
 	return nil
 }
 
-// changeShareUser posts a request, and waits until it is in effect. It waits for the permissions of
+// changeShareUser sends a request, and waits until it is in effect. It waits for the permissions of
 // existing files only if the user may have lost a right, so that a script can add many users quickly.
-func (a *app) changeShareUser(ctx context.Context, path string, request any, revokes bool) error {
-	u, err := post[api.ShareUser](ctx, a, path, request)
+func (a *app) changeShareUser(ctx context.Context, request api.Request[api.ShareUser], revokes bool) error {
+	u, err := send(ctx, a, request)
 	if err != nil {
 		return err
 	}
@@ -76,7 +75,7 @@ func (a *app) changeShareUser(ctx context.Context, path string, request any, rev
 
 // mayLeaveGroup reports whether a user is in a group that is not among groups, or whether that is unknown.
 func (a *app) mayLeaveGroup(ctx context.Context, name string, groups []string) bool {
-	l, err := get[api.List[api.ShareUser]](ctx, a, api.PathShareUsers)
+	l, err := get(ctx, a, api.RouteListShareUsers)
 	i := slices.IndexFunc(l.Items, func(u api.ShareUser) bool { return u.Name == name })
 	return err != nil || i < 0 || slices.ContainsFunc(l.Items[i].Groups, func(g string) bool { return !slices.Contains(groups, g) })
 }
@@ -89,7 +88,8 @@ func (a *app) shareUserCreateCmd() *cobra.Command {
 		if err := flags.readPassword(ctx, a, "share user create"); err != nil {
 			return err
 		}
-		return a.changeShareUser(ctx, api.PathShareUsers, api.ShareUserCreate{Name: args[0], UID: uid, Settings: flags.settings}, false)
+		q := api.ShareUserCreate{Name: args[0], UID: uid, Settings: flags.settings}
+		return a.changeShareUser(ctx, api.RouteCreateShareUser.With(q), false)
 	})
 	c.Long = `Create a user whom all NAS services know, and prompt for the SMB password. NFS
 identifies users by number, so set --uid to the user's ID on the NFS clients.`
@@ -108,10 +108,10 @@ func (a *app) shareUserEditCmd() *cobra.Command {
 		if flags.settings == (api.ShareUserSettings{}) {
 			return usagef("clusteradm share user edit --help", "share user edit: no setting was given")
 		}
-		return a.changeShareUser(ctx, api.PathShareUsers+"/"+url.PathEscape(args[0]), flags.settings,
+		return a.changeShareUser(ctx, api.RouteEditShareUser.With(withName(args[0], flags.settings)),
 			flags.settings.Groups != nil && a.mayLeaveGroup(ctx, args[0], *flags.settings.Groups))
 	})
-	c.ValidArgsFunction = complete(a, api.PathShareUsers, shareUserView().name)
+	c.ValidArgsFunction = complete(a, api.RouteListShareUsers, shareUserView().name)
 	flags.add(c)
 	c.Flags().BoolVar(&flags.prompt, "ask-password", false, "prompt for a new SMB password")
 	return a.withLongTimeout(c)
@@ -130,7 +130,7 @@ func (a *app) shareGroupCmd() *cobra.Command {
 	v := shareGroupView()
 	var gid *uint32
 	create := a.verb("create NAME", "Create a group of users of shares", func(ctx context.Context, args []string) error {
-		g, err := post[api.ShareGroup](ctx, a, api.PathShareGroups, api.ShareGroupCreate{Name: args[0], GID: gid})
+		g, err := call(ctx, a, api.RouteCreateShareGroup, api.ShareGroupCreate{Name: args[0], GID: gid})
 		if err != nil {
 			return err
 		}
@@ -138,6 +138,6 @@ func (a *app) shareGroupCmd() *cobra.Command {
 	})
 	create.Flags().Func("gid", "numeric group `ID` (default: the next unused one from 20000)", setOnce(&gid, parseAccountID))
 	return a.group(&cobra.Command{Use: "group", Short: "Manage the groups of users of shares"}, create,
-		shareListVerb(a, "List the groups and their members", api.PathShareGroups, v),
-		a.shareRemoveVerb("share group", api.PathShareGroups, "Remove a group, and keep its members"))
+		a.listVerb("list", "List the groups and their members", listPrinter(a, api.RouteListShareGroups, v)),
+		a.shareRemoveVerb("share group", api.RouteRemoveShareGroup, "Remove a group, and keep its members"))
 }

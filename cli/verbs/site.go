@@ -18,7 +18,7 @@ func init() { noun((*app).siteCmd) }
 
 func (a *app) siteCmd() *cobra.Command {
 	show := a.verb("show", "Show the progress or the result of the recovery", func(ctx context.Context, _ []string) error {
-		r, err := get[api.SiteRecovery](ctx, a, api.PathSiteRecovery)
+		r, err := get(ctx, a, api.RouteGetSiteRecovery)
 		if err != nil {
 			return err
 		}
@@ -38,7 +38,7 @@ Recovered objects stay, and restores that have started continue.`
 		}
 		ctx, cancel := context.WithTimeout(c.Context(), a.timeout)
 		defer cancel()
-		d, err := a.delete(ctx, api.PathSiteRecovery)
+		d, err := call(ctx, a, api.RouteForgetSiteRecovery, api.None{})
 		if err != nil {
 			return err
 		}
@@ -117,7 +117,7 @@ func (a *app) siteRepository(c *cobra.Command, q api.RepositoryAdd) (string, err
 	if err := a.readRepositoryFiles(c, &q); err != nil {
 		return "", err
 	}
-	known, err := getInTime[api.List[api.Repository]](c.Context(), a, api.PathRepositories)
+	known, err := getInTime(c.Context(), a, api.RouteListRepositories)
 	if err != nil {
 		return "", err
 	}
@@ -130,19 +130,12 @@ func (a *app) siteRepository(c *cobra.Command, q api.RepositoryAdd) (string, err
 		return "", api.Errorf(api.CodeExists, "repeat the command with another --name",
 			"backup repository %s already exists at another location", q.Name)
 	}
-	r, err := postInTime[api.Repository](c.Context(), a, api.PathRepositories, q)
+	r, err := callInTime(c.Context(), a, api.RouteAddRepository, q)
 	return r.Name, err
 }
 
-// postInTime limits one request, so that the questions and the waits have no time limit.
-func postInTime[T any](ctx context.Context, a *app, path string, in any) (T, error) {
-	ctx, cancel := context.WithTimeout(ctx, a.timeout)
-	defer cancel()
-	return post[T](ctx, a, path, in)
-}
-
 func (a *app) recoverSite(ctx context.Context, q api.SiteRecover, dryRun bool) error {
-	plan, err := postInTime[api.SiteRecovery](ctx, a, api.PathSiteRecovery+"/plan", q)
+	plan, err := callInTime(ctx, a, api.RoutePlanSiteRecovery, q)
 	switch {
 	case err != nil:
 		return err
@@ -157,14 +150,14 @@ func (a *app) recoverSite(ctx context.Context, q api.SiteRecover, dryRun bool) e
 		return err
 	}
 	q.Plan = plan.Plan
-	if _, err := postInTime[api.SiteRecovery](ctx, a, api.PathSiteRecovery, q); err != nil {
+	if _, err := callInTime(ctx, a, api.RouteRecoverSite, q); err != nil {
 		return err
 	}
 	return a.followSite(ctx)
 }
 
 func (a *app) confirmSite(ctx context.Context) error {
-	r, err := getInTime[api.SiteRecovery](ctx, a, api.PathSiteRecovery)
+	r, err := getInTime(ctx, a, api.RouteGetSiteRecovery)
 	if err != nil {
 		return err
 	}
@@ -176,7 +169,7 @@ func (a *app) confirmSite(ctx context.Context) error {
 	if err := a.confirm(ctx, "confirm that the original cluster "+clean(r.Cluster)+" is gone and will not run again"); err != nil {
 		return err
 	}
-	if _, err := postInTime[api.SiteRecovery](ctx, a, api.PathSiteRecovery+"/confirm", nil); err != nil {
+	if _, err := callInTime(ctx, a, api.RouteConfirmSiteRecovery, api.None{}); err != nil {
 		return err
 	}
 	return a.followSite(ctx)
@@ -185,7 +178,7 @@ func (a *app) confirmSite(ctx context.Context) error {
 // followSite waits for the end of the recovery's job, and prints the result.
 func (a *app) followSite(ctx context.Context) error {
 	bar, warned := a.progress(), map[string]bool{}
-	r, err := poll.Until(ctx, a.longWait(), reader[api.SiteRecovery](a, api.PathSiteRecovery), func(r api.SiteRecovery) (bool, error) {
+	r, err := poll.Until(ctx, a.longWait(), reader(a, api.RouteGetSiteRecovery.With(api.None{})), func(r api.SiteRecovery) (bool, error) {
 		for _, x := range r.Items {
 			if x.State == api.SitePending && x.Why != "" && !warned[x.Name] {
 				warned[x.Name] = true

@@ -3,7 +3,6 @@ package verbs
 import (
 	"context"
 	"fmt"
-	"net/url"
 	"slices"
 	"strconv"
 	"strings"
@@ -35,10 +34,11 @@ instead of VOLUME NAME.`}, verbs...)
 func (a *app) completeSnapshot(c *cobra.Command, args []string, prefix string) ([]string, cobra.ShellCompDirective) {
 	switch {
 	case len(args) == 0:
-		return complete(a, api.PathVolumes, func(v api.Volume) string { return v.Name })(c, nil, prefix)
-	case len(args) == 1 && slices.Contains([]string{"show", "remove", "rollback", "clone", "attach", "detach", "hold", "release"}, c.Name()):
-		path := api.PathSnapshots + "?volume=" + url.QueryEscape(args[0])
-		return complete(a, path, func(s api.Snapshot) string { return s.Name })(c, nil, prefix)
+		return complete(a, api.RouteListVolumes, func(v api.Volume) string { return v.Name })(c, nil, prefix)
+	case len(args) == 1 && args[0] != "" &&
+		slices.Contains([]string{"show", "remove", "rollback", "clone", "attach", "detach", "hold", "release"}, c.Name()):
+		request := api.RouteListSnapshots.With(api.SnapshotQuery{Volume: args[0]})
+		return completeFrom(a, request, func(s api.Snapshot) string { return s.Name })(c, nil, prefix)
 	}
 	return nil, cobra.ShellCompDirectiveNoFileComp
 }
@@ -108,7 +108,7 @@ func (a *app) snapshotCreateCmd() (c *cobra.Command) {
 		if req.Labels, err = parseLabels(c, labels); err != nil {
 			return err
 		}
-		g, err := post[api.SnapshotGroup](ctx, a, api.PathSnapshots, req)
+		g, err := call(ctx, a, api.RouteCreateSnapshot, req)
 		if err != nil {
 			return err
 		}
@@ -127,12 +127,19 @@ names with commas.`
 
 func (a *app) snapshotListCmd() (c *cobra.Command) {
 	var selectors []string
-	c = a.listVerb("list [VOLUME]", "List snapshots, oldest first", func(ctx context.Context, args []string) error {
-		query := url.Values{"volume": args}
-		if len(selectors) > 0 {
-			query.Set("selector", strings.Join(selectors, ","))
+	c = a.listVerb("list [VOLUME]", "List snapshots, oldest first", func(ctx context.Context, args []string) (err error) {
+		var q api.SnapshotQuery
+		if len(args) > 0 {
+			if q.Volume = args[0]; q.Volume == "" { // the request would select all volumes
+				return usagef("", "invalid query: volume must not be empty")
+			}
 		}
-		l, err := getList[api.Snapshot](ctx, a, api.PathSnapshots+suffix("?", query.Encode()))
+		if len(selectors) > 0 {
+			if q.Selector, err = api.ParseSelector(strings.Join(selectors, ",")); err != nil {
+				return err
+			}
+		}
+		l, err := sendList(ctx, a, api.RouteListSnapshots.With(q))
 		if err != nil {
 			return err
 		}
@@ -144,7 +151,7 @@ func (a *app) snapshotListCmd() (c *cobra.Command) {
 
 func (a *app) snapshotShowCmd() *cobra.Command {
 	return a.snapshotVerb("show VOLUME NAME", "Show a snapshot", func(ctx context.Context, args []string) error {
-		s, err := get[api.Snapshot](ctx, a, api.SnapshotPath(args[0], args[1]))
+		s, err := call(ctx, a, api.RouteGetSnapshot, api.OfSnapshot[api.None]{Volume: args[0], Name: args[1]})
 		if err != nil {
 			return err
 		}
@@ -154,14 +161,14 @@ func (a *app) snapshotShowCmd() *cobra.Command {
 
 func (a *app) snapshotRemoveCmd() *cobra.Command {
 	c := a.snapshotVerb("remove VOLUME NAME", "Remove a snapshot", func(ctx context.Context, args []string) error {
-		s, err := get[api.Snapshot](ctx, a, api.SnapshotPath(args[0], args[1]))
+		s, err := call(ctx, a, api.RouteGetSnapshot, api.OfSnapshot[api.None]{Volume: args[0], Name: args[1]})
 		if err == nil && s.State != api.SnapshotLost {
 			err = a.confirm(ctx, "permanently remove snapshot "+s.Volume+"@"+s.Name)
 		}
 		if err != nil {
 			return err
 		}
-		d, err := a.delete(ctx, api.SnapshotPath(s.Volume, s.ID))
+		d, err := call(ctx, a, api.RouteRemoveSnapshot, api.OfSnapshot[api.None]{Volume: s.Volume, Name: s.ID})
 		if err != nil {
 			return err
 		}
@@ -174,7 +181,7 @@ If the snapshot covers several volumes, the other volumes keep it.`
 
 func (a *app) snapshotHoldCmd() *cobra.Command {
 	c := a.snapshotVerb("hold VOLUME NAME", "Protect a snapshot from eviction and removal", func(ctx context.Context, args []string) error {
-		d, err := post[api.Done](ctx, a, api.SnapshotPath(args[0], args[1])+"/hold", nil)
+		d, err := call(ctx, a, api.RouteHoldSnapshot, api.OfSnapshot[api.None]{Volume: args[0], Name: args[1]})
 		if err != nil {
 			return err
 		}
@@ -191,7 +198,7 @@ volume. If the snapshot covers several volumes, hold it on each of them.`
 
 func (a *app) snapshotReleaseCmd() *cobra.Command {
 	c := a.snapshotVerb("release VOLUME NAME", "Release the hold on a snapshot", func(ctx context.Context, args []string) error {
-		d, err := a.delete(ctx, api.SnapshotPath(args[0], args[1])+"/hold")
+		d, err := call(ctx, a, api.RouteReleaseSnapshot, api.OfSnapshot[api.None]{Volume: args[0], Name: args[1]})
 		if err != nil {
 			return err
 		}
@@ -206,15 +213,15 @@ func (a *app) snapshotQuotaCmd() *cobra.Command {
 	var req api.SnapshotQuota
 	c := a.verb("quota VOLUME [SIZE]", "Show or set the space that a volume's snapshots may use", func(ctx context.Context, args []string) (err error) {
 		var u api.SnapshotUsage
-		switch path := volumePath(args[0]) + "/snapshot-quota"; {
+		switch {
 		case len(args) == 2:
 			if req.Bytes, err = parseSnapshotQuota(args[1]); err == nil {
-				u, err = post[api.SnapshotUsage](ctx, a, path, req)
+				u, err = call(ctx, a, api.RouteSetSnapshotQuota, withName(args[0], req))
 			}
 		case req.Force:
 			err = usagef("clusteradm snapshot quota --help", "snapshot quota: --force requires SIZE")
 		default:
-			u, err = get[api.SnapshotUsage](ctx, a, path)
+			u, err = call(ctx, a, api.RouteGetSnapshotQuota, api.ByName{Name: args[0]})
 		}
 		if err != nil {
 			return err

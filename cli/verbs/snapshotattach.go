@@ -119,7 +119,7 @@ func (a *app) removeView(ctx context.Context, cluster hostdisk.Cluster, v *api.V
 			return err
 		}
 	}
-	_, err := a.delete(ctx, volumePath(v.UUID))
+	_, err := call(ctx, a, api.RouteDeleteVolume, api.VolumeDelete{Name: v.UUID})
 	return err
 }
 
@@ -131,7 +131,7 @@ func (a *app) snapshotDetachCmd() (c *cobra.Command) {
 		if err := cmp.Or(refuseEmptyFlags(c, "as"), err); err != nil {
 			return err
 		}
-		v, err := get[api.Volume](ctx, a, volumePath(cmp.Or(name, viewName(args[0], args[1]))))
+		v, err := call(ctx, a, api.RouteGetVolume, api.ByName{Name: cmp.Or(name, viewName(args[0], args[1]))})
 		if err != nil {
 			return err
 		}

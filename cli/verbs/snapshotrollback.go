@@ -79,22 +79,11 @@ func (a *app) showRollback(c *cobra.Command, r api.VolumeRollback, others []stri
 	})
 }
 
-// getInTime is get with the time limit of one request, for commands that also wait for the user.
-func getInTime[T any](ctx context.Context, a *app, path string) (T, error) {
-	ctx, cancel := context.WithTimeout(ctx, a.timeout)
-	defer cancel()
-	return get[T](ctx, a, path)
-}
-
 // startRollback starts a rollback after the user's confirmation. It also returns the other volumes
 // that are rolled back together with this one.
 func (a *app) startRollback(ctx context.Context, volume, name string,
 	req api.SnapshotRollback) (r api.VolumeRollback, others []string, err error) {
-	preview := api.SnapshotPath(volume, name) + "/rollback"
-	if req.Together {
-		preview += "?together=1"
-	}
-	plan, err := getInTime[api.SnapshotRollbackPlan](ctx, a, preview)
+	plan, err := callInTime(ctx, a, api.RoutePlanRollback, api.RollbackQuery{Volume: volume, Name: name, Together: req.Together})
 	if err != nil {
 		return r, nil, err
 	}
@@ -122,12 +111,12 @@ func (a *app) startRollback(ctx context.Context, volume, name string,
 	ctx, cancel := context.WithTimeout(ctx, a.timeout)
 	defer cancel()
 	req.RequestID = uuid.NewString()
-	r, err = post[api.VolumeRollback](ctx, a, api.SnapshotPath(s.Volume, s.ID)+"/rollback", req)
+	r, err = call(ctx, a, api.RouteStartRollback, api.OfSnapshot[api.SnapshotRollback]{Volume: s.Volume, Name: s.ID, Body: req})
 	return r, others, err
 }
 
 func (a *app) unfinishedRollback(ctx context.Context, volume string) (r api.VolumeRollback, err error) {
-	v, err := getInTime[api.Volume](ctx, a, volumePath(volume))
+	v, err := callInTime(ctx, a, api.RouteGetVolume, api.ByName{Name: volume})
 	if err != nil {
 		return r, err
 	}
@@ -157,7 +146,7 @@ func (a *app) abortRollback(ctx context.Context, volume string) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, a.timeout)
 	defer cancel()
-	d, err := a.delete(ctx, volumePath(volume)+"/rollback")
+	d, err := call(ctx, a, api.RouteAbortRollback, api.ByName{Name: volume})
 	if err != nil {
 		return err
 	}
@@ -224,8 +213,8 @@ func (a *app) followRollback(ctx context.Context, r api.VolumeRollback) (kept bo
 	} else if now != nil {
 		return false, unfinished("was replaced by a rollback to snapshot " + now.Snapshot)
 	}
-	undo, err := poll.Until(ctx, a.longWait(), reader[api.Snapshot](a, api.SnapshotPath(v.UUID, r.UndoID)),
-		func(api.Snapshot) (bool, error) { return true, nil })
+	read := api.RouteGetSnapshot.With(api.OfSnapshot[api.None]{Volume: v.UUID, Name: r.UndoID})
+undo, err := poll.Until(ctx, a.longWait(), reader(a, read), func(api.Snapshot) (bool, error) { return true, nil })
 	switch {
 	case err != nil && api.AsError(err).Code != api.CodeNotFound:
 		return false, err
@@ -242,7 +231,7 @@ func (a *app) followRollback(ctx context.Context, r api.VolumeRollback) (kept bo
 // awaitRemount waits until the hosts have mounted the managed filesystem of a volume after a rollback.
 func (a *app) awaitRemount(ctx context.Context, volume string) error {
 	// A tenant may not read this list, and has no managed filesystems.
-	all, _ := getInTime[api.List[api.ManagedFilesystem]](ctx, a, api.PathManagedFilesystems)
+	all, _ := getInTime(ctx, a, api.RouteListManagedFilesystems)
 	for _, f := range all.Items {
 		if f.Volume != volume || !slices.ContainsFunc(f.Hosts, func(h api.FilesystemHost) bool { return h.State == api.MountMounting }) {
 			continue

@@ -42,7 +42,7 @@ needs attention, and 5 if there is no quorum.`
 		}
 		ctx, cancel := context.WithTimeout(c.Context(), a.timeout)
 		defer cancel()
-		st, err := get[api.Status](ctx, a, api.PathStatus)
+		st, err := get(ctx, a, api.RouteGetStatus)
 		if err != nil {
 			return err
 		}
@@ -77,7 +77,7 @@ func (a *app) watchStatus(ctx context.Context, every time.Duration) error {
 	defer tick.Stop()
 	for first := true; ; first = false {
 		rctx, cancel := context.WithTimeout(ctx, a.timeout)
-		st, err := get[api.Status](rctx, a, api.PathStatus)
+		st, err := get(rctx, a, api.RouteGetStatus)
 		cancel()
 		if ctx.Err() != nil {
 			// C is the normal way to exit

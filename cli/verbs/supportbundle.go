@@ -80,7 +80,7 @@ func (a *app) bundleSources() ([]supportbundle.Source, error) {
 	}
 	return append(supportbundle.Cluster(client),
 		supportbundle.Source{Name: "status.txt", Read: func(ctx context.Context) ([]byte, error) {
-			st, err := api.Get[api.Status](ctx, client, api.PathStatus)
+			st, err := api.Call(ctx, client, api.RouteGetStatus, api.None{})
 			if err != nil {
 				return nil, err
 			}

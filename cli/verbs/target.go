@@ -6,7 +6,6 @@ import (
 	"io"
 	"net"
 	"net/netip"
-	"net/url"
 	"strconv"
 	"strings"
 
@@ -58,7 +57,7 @@ func (a *app) targetCmd() *cobra.Command {
 		if req.TID < 0 {
 			return usagef("", "target create: invalid --tid %d: must not be negative", req.TID)
 		}
-		t, err := post[api.Target](ctx, a, api.PathTargets, req)
+		t, err := call(ctx, a, api.RouteCreateTarget, req)
 		if err != nil {
 			return err
 		}
@@ -78,14 +77,14 @@ No initiator can log in to a new target until you run "clusteradm acl add" or
 	f.BoolVar(&req.IfNotExists, "if-not-exists", false, "succeed if the target already exists")
 
 	list := a.listVerb("list", "List the targets", func(ctx context.Context, _ []string) error {
-		l, err := getList[api.Target](ctx, a, api.PathTargets)
+		l, err := getList(ctx, a, api.RouteListTargets)
 		if err != nil {
 			return err
 		}
 		return printList(a, l, targetView())
 	})
 	show := a.verb("show IQN", "Show a target and its LUNs", func(ctx context.Context, args []string) error {
-		t, err := get[api.Target](ctx, a, api.PathTargets+"/"+url.PathEscape(args[0]))
+		t, err := call(ctx, a, api.RouteGetTarget, api.OfTarget[api.None]{IQN: args[0]})
 		if err != nil {
 			return err
 		}
@@ -95,11 +94,7 @@ No initiator can log in to a new target until you run "clusteradm acl add" or
 		if err := a.confirm(ctx, "delete target "+args[0]+" and close its sessions"); err != nil {
 			return err
 		}
-		path := api.PathTargets + "/" + url.PathEscape(args[0])
-		if force {
-			path += "?force=1"
-		}
-		d, err := a.delete(ctx, path)
+		d, err := call(ctx, a, api.RouteDeleteTarget, api.TargetDelete{IQN: args[0], Force: force})
 		if err != nil {
 			return err
 		}
@@ -129,7 +124,7 @@ No initiator can log in to a new target until you run "clusteradm acl add" or
 					}
 				}
 			}
-			t, err := post[api.Target](ctx, a, api.PathTargets+"/"+url.PathEscape(args[0]), q)
+			t, err := call(ctx, a, api.RouteSetTarget, api.OfTarget[api.TargetSet]{IQN: args[0], Body: q})
 			if err != nil {
 				return err
 			}
@@ -172,5 +167,5 @@ func splitPortal(s string) (host, port string, err error) {
 }
 
 func (a *app) targets() completer {
-	return complete(a, api.PathTargets, func(t api.Target) string { return t.IQN })
+	return complete(a, api.RouteListTargets, func(t api.Target) string { return t.IQN })
 }

@@ -3,7 +3,6 @@ package verbs
 import (
 	"context"
 	"fmt"
-	"net/url"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -19,8 +18,8 @@ func (a *app) targetAddressCmd() *cobra.Command {
 			if args[1] != "none" {
 				addresses = strings.Split(args[1], ",")
 			}
-			t, err := post[api.Target](ctx, a, api.PathTargets+"/"+url.PathEscape(args[0]),
-				api.TargetSet{Addresses: &addresses, Force: force})
+			t, err := call(ctx, a, api.RouteSetTarget,
+				api.OfTarget[api.TargetSet]{IQN: args[0], Body: api.TargetSet{Addresses: &addresses, Force: force}})
 			if err != nil {
 				return err
 			}

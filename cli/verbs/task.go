@@ -3,7 +3,6 @@ package verbs
 import (
 	"context"
 	"fmt"
-	"net/url"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -13,8 +12,6 @@ import (
 )
 
 func init() { noun((*app).taskCmd) }
-
-func taskPath(id string) string { return api.PathTasks + "/" + url.PathEscape(id) }
 
 const taskKindsHelp = `The kinds of tasks are these. Those marked with * can be stopped.
 
@@ -66,7 +63,7 @@ func taskView() view[api.Task] {
 
 func (a *app) taskCmd() *cobra.Command {
 	list := a.listVerb("list", "List the long-running operations and their progress", func(ctx context.Context, _ []string) error {
-		l, err := getList[api.Task](ctx, a, api.PathTasks)
+		l, err := getList(ctx, a, api.RouteListTasks)
 		if err != nil {
 			return err
 		}
@@ -84,10 +81,10 @@ volume, the latest rebalance and the latest key rotation stay in the list.
 
 ` + taskKindsHelp
 	list.Example = "  clusteradm task list\n  clusteradm task list --filter 'kind=resync state=running' --sort=-eta_ns"
-	show := a.verb("show TASK", "Show a task", showAt(a, func(args []string) string { return taskPath(args[0]) }, taskView()))
+	show := a.verb("show TASK", "Show a task", objectPrinter(a, byID(api.RouteGetTask), taskView()))
 	wait, stop := a.taskWaitCmd(), a.taskStopCmd()
 	for _, c := range []*cobra.Command{show, wait, stop} {
-		c.ValidArgsFunction = complete(a, api.PathTasks, func(t api.Task) string { return t.ID })
+		c.ValidArgsFunction = complete(a, api.RouteListTasks, func(t api.Task) string { return t.ID })
 	}
 	return a.group(&cobra.Command{Use: "task", Short: "Manage long-running operations",
 		Long: "Manage long-running operations.\n\n" + taskKindsHelp}, list, show, wait, stop)
@@ -117,7 +114,7 @@ For a kind that cannot be stopped, the command fails and explains why.
 		}
 		ctx, cancel := context.WithTimeout(c.Context(), a.timeout)
 		defer cancel()
-		d, err := post[api.Done](ctx, a, taskPath(args[0])+"/stop", nil)
+		d, err := call(ctx, a, api.RouteStopTask, api.ByID{ID: args[0]})
 		if err != nil {
 			return err
 		}

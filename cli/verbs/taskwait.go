@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"net/url"
 	"slices"
 	"strings"
 	"time"
@@ -34,7 +33,7 @@ the task.`
 	c.RunE = func(c *cobra.Command, args []string) error {
 		ctx, cancel := a.explicitTimeout(c)
 		defer cancel()
-		t, err := getInTime[api.Task](ctx, a, taskPath(args[0]))
+		t, err := callInTime(ctx, a, api.RouteGetTask, api.ByID{ID: args[0]})
 		if err != nil {
 			return err
 		}
@@ -128,7 +127,7 @@ type taskWatch struct {
 
 // trackCopies updates uncopied. A snapshot that is no longer listed gets the state lost.
 func (w *taskWatch) trackCopies(ctx context.Context) error {
-	l, err := get[api.List[api.Snapshot]](ctx, w.app, api.PathSnapshots+"?volume="+url.QueryEscape(w.volume.UUID))
+	l, err := call(ctx, w.app, api.RouteListSnapshots, api.SnapshotQuery{Volume: w.volume.UUID})
 	if err != nil && api.AsError(err).Code != api.CodeNotFound {
 		return err
 	}
@@ -164,7 +163,7 @@ func (w *taskWatch) read(ctx context.Context) (api.Task, error) {
 			return w.last, err
 		}
 	}
-	t, err := get[api.Task](ctx, w.app, taskPath(w.last.ID))
+	t, err := call(ctx, w.app, api.RouteGetTask, api.ByID{ID: w.last.ID})
 	switch {
 	case err == nil && !t.Began.Equal(w.last.Began) && !t.Began.IsZero() && !w.last.Began.IsZero():
 		return finished(w.last, api.TaskFailed, "another task with this ID has replaced it, so its result is unknown"), nil
@@ -205,7 +204,7 @@ func (w *taskWatch) result(ctx context.Context) (_ api.TaskState, why string, _ 
 
 func (w *taskWatch) volumeResult(ctx context.Context) (_ api.TaskState, why string, _ error) {
 	t := &w.last
-	switch v, err := get[api.Volume](ctx, w.app, volumePath(w.volume.UUID)); {
+	switch v, err := call(ctx, w.app, api.RouteGetVolume, api.ByName{Name: w.volume.UUID}); {
 	case err != nil && api.AsError(err).Code != api.CodeNotFound:
 		return api.TaskUnknown, "", err
 	case v.Health == api.HealthNoQuorum:
@@ -260,7 +259,7 @@ func unless(ok bool, failure string) string {
 func (w *taskWatch) filesystemResult(ctx context.Context) (_ api.TaskState, why string, _ error) {
 	t := w.last
 	step, _, _ := strings.Cut(strings.TrimPrefix(t.ID, "filesystem/"+t.Name+"/"), "/")
-	f, err := get[api.ManagedFilesystem](ctx, w.app, fsPath(t.Name))
+	f, err := call(ctx, w.app, api.RouteGetFilesystem, api.ByName{Name: t.Name})
 	if err != nil && api.AsError(err).Code != api.CodeNotFound {
 		return api.TaskUnknown, "", err
 	}

@@ -3,7 +3,6 @@ package verbs
 import (
 	"context"
 	"fmt"
-	"net/url"
 	"strconv"
 	"strings"
 	"time"
@@ -61,11 +60,9 @@ func parseTenantQuota(c *cobra.Command, text string) (int64, error) {
 	return n, nil
 }
 
-func tenantPath(name string) string { return api.PathTenants + "/" + url.PathEscape(name) }
-
 func (a *app) tenantCmd() *cobra.Command {
 	list := a.listVerb("list", "List the tenants with their quotas and usage", func(ctx context.Context, _ []string) error {
-		l, err := getList[api.Tenant](ctx, a, api.PathTenants)
+		l, err := getList(ctx, a, api.RouteListTenants)
 		if err != nil {
 			return err
 		}
@@ -78,7 +75,7 @@ func (a *app) tenantCmd() *cobra.Command {
 		if err != nil {
 			return err
 		}
-		t, err := post[api.Tenant](ctx, a, tenantPath(args[0]), api.TenantSet{Quota: &n})
+		t, err := call(ctx, a, api.RouteSetTenant, withName(args[0], api.TenantSet{Quota: &n}))
 		if err != nil {
 			return err
 		}
@@ -90,11 +87,11 @@ func (a *app) tenantCmd() *cobra.Command {
 	set.Example = "  clusteradm tenant set k8s --quota 20T"
 	quota = quotaFlag(set)
 
-	remove := a.deleteVerb("remove NAME", "Remove a tenant that owns nothing, and revoke its tokens", api.PathTenants, "")
+	remove := a.deleteVerb("remove NAME", "Remove a tenant that owns nothing, and revoke its tokens", byName(api.RouteRemoveTenant))
 
 	another := a.tenantTokenCreateCmd()
 	for _, c := range []*cobra.Command{set, remove, another} {
-		c.ValidArgsFunction = complete(a, api.PathTenants, func(t api.Tenant) string { return t.Name })
+		c.ValidArgsFunction = complete(a, api.RouteListTenants, func(t api.Tenant) string { return t.Name })
 	}
 	tokens := a.group(&cobra.Command{Use: "token", Short: "Manage the tokens of tenants"}, another)
 	return a.group(&cobra.Command{Use: "tenant",
@@ -112,8 +109,8 @@ func (a *app) tenantCreateCmd() *cobra.Command {
 		if err != nil {
 			return err
 		}
-		return a.writeTenantToken("tenant create", args[0], args[1], func(csr string) (api.HostToken, error) {
-			return post[api.HostToken](ctx, a, api.PathTenants, api.TenantCreate{Name: args[0], Quota: n,
+		return a.writeTenantToken("tenant create", args[0], args[1], func(csr string) (api.TenantToken, error) {
+			return call(ctx, a, api.RouteCreateTenant, api.TenantCreate{Name: args[0], Quota: n,
 				CredentialCreate: api.CredentialCreate{CSR: csr, ValidFor: valid.Duration}})
 		})
 	})
@@ -134,9 +131,9 @@ dot.`
 func (a *app) tenantTokenCreateCmd() *cobra.Command {
 	var valid lifetimeFlag
 	c := a.verb("create NAME FILE", "Create another token for a tenant", func(ctx context.Context, args []string) error {
-		return a.writeTenantToken("tenant token create", args[0], args[1], func(csr string) (api.HostToken, error) {
-			return post[api.HostToken](ctx, a, tenantPath(args[0])+"/tokens",
-				api.CredentialCreate{CSR: csr, ValidFor: valid.Duration})
+		return a.writeTenantToken("tenant token create", args[0], args[1], func(csr string) (api.TenantToken, error) {
+			return call(ctx, a, api.RouteCreateTenantToken,
+				withName(args[0], api.CredentialCreate{CSR: csr, ValidFor: valid.Duration}))
 		})
 	})
 	c.Long = `Create another token for a tenant, and write it to the new file FILE. The
@@ -147,8 +144,11 @@ tenant's other tokens stay valid, so you can switch to the new one and then run
 	return c
 }
 
-func (a *app) writeTenantToken(command, name, file string, request func(csr string) (api.HostToken, error)) error {
-	t, err := createToken(command, name, file, request)
+func (a *app) writeTenantToken(command, name, file string, request func(csr string) (api.TenantToken, error)) error {
+	t, err := createToken(command, name, file, func(csr string) (api.HostToken, error) {
+t, err := request(csr)
+return api.HostToken(t), err
+})
 	if err != nil {
 		return err
 	}

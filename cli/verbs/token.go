@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"net/url"
 	"slices"
 	"strconv"
 	"strings"
@@ -60,7 +59,7 @@ func (a *app) tokenCmd() *cobra.Command {
 		if ttl <= 0 || uses < 1 {
 			return usagef("", "token create: --ttl and --uses must be greater than 0")
 		}
-		t, err := post[api.Token](ctx, a, api.PathTokens, api.TokenCreate{TTL: ttl, Uses: uses, Roles: api.WordsOf(roles...)})
+		t, err := call(ctx, a, api.RouteCreateToken, api.TokenCreate{TTL: ttl, Uses: uses, Roles: api.WordsOf(roles...)})
 		if err != nil {
 			return err
 		}
@@ -86,20 +85,20 @@ Keep the token secret. Anyone who has it can join a node, with the roles in
 	create.Flags().BoolVarP(&quiet, "quiet", "q", false, "print only the token")
 
 	list := a.listVerb("list", "List the valid join tokens", func(ctx context.Context, _ []string) error {
-		l, err := getList[api.Token](ctx, a, api.PathTokens)
+		l, err := getList(ctx, a, api.RouteListTokens)
 		if err != nil {
 			return err
 		}
 		return printList(a, l, a.tokenView())
 	})
 	revoke := a.verb("revoke ID", "Revoke a join token", func(ctx context.Context, args []string) error {
-		d, err := a.delete(ctx, api.PathTokens+"/"+url.PathEscape(args[0]))
+		d, err := call(ctx, a, api.RouteRevokeToken, api.ByID{ID: args[0]})
 		if err != nil {
 			return err
 		}
 		return a.printDone(d, "token "+args[0]+" is revoked")
 	})
-	revoke.ValidArgsFunction = complete(a, api.PathTokens, func(t api.Token) string { return t.ID })
+	revoke.ValidArgsFunction = complete(a, api.RouteListTokens, func(t api.Token) string { return t.ID })
 	return a.group(&cobra.Command{Use: "token", Short: "Manage the tokens that nodes use to join the cluster"}, create,
 		list, revoke)
 }

@@ -18,7 +18,7 @@ func (a *app) upgradeCmd() *cobra.Command {
 			if a.format == "name" {
 				return usagef("", "upgrade status: -o name is not supported by this command")
 			}
-			u, err := get[api.Upgrade](ctx, a, api.PathUpgrade)
+			u, err := get(ctx, a, api.RouteGetUpgrade)
 			if err != nil {
 				return err
 			}
@@ -52,11 +52,11 @@ func (a *app) upgradeCmd() *cobra.Command {
 	var stopped []string
 	run := a.verb("run", "Complete a rolling upgrade by activating the newest cluster format",
 		func(ctx context.Context, _ []string) error {
-			path, body := api.PathUpgrade, any(struct{}{})
+			request := api.RouteRunUpgrade.With(api.None{})
 			if len(stopped) > 0 {
-				path, body = api.PathMigration, api.Migrate{Stopped: stopped}
+				request = api.RouteMigrate.With(api.Migrate{Stopped: stopped})
 			}
-			d, err := post[api.Done](ctx, a, path, body)
+			d, err := send(ctx, a, request)
 			if err != nil {
 				return err
 			}

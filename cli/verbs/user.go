@@ -3,7 +3,6 @@ package verbs
 import (
 	"context"
 	"fmt"
-	"net/url"
 	"strconv"
 	"strings"
 	"time"
@@ -47,11 +46,9 @@ func roleFlag(c *cobra.Command) func() (api.Role, error) {
 	}
 }
 
-func userPath(name string) string { return api.PathUsers + "/" + url.PathEscape(name) }
-
 func (a *app) userCmd() *cobra.Command {
 	list := a.listVerb("list", "List the users and their roles", func(ctx context.Context, _ []string) error {
-		l, err := getList[api.User](ctx, a, api.PathUsers)
+		l, err := getList(ctx, a, api.RouteListUsers)
 		if err != nil {
 			return err
 		}
@@ -64,7 +61,7 @@ func (a *app) userCmd() *cobra.Command {
 		if err != nil {
 			return err
 		}
-		u, err := post[api.User](ctx, a, userPath(args[0]), api.UserSet{Role: r})
+		u, err := call(ctx, a, api.RouteSetUser, withName(args[0], api.UserSet{Role: r}))
 		if err != nil {
 			return err
 		}
@@ -77,11 +74,7 @@ func (a *app) userCmd() *cobra.Command {
 	var unrecorded bool
 	remove := a.verb("remove NAME", "Remove a user, and revoke all its certificates",
 		func(ctx context.Context, args []string) error {
-			path := userPath(args[0])
-			if unrecorded {
-				path += "?unrecorded=1"
-			}
-			d, err := a.delete(ctx, path)
+			d, err := call(ctx, a, api.RouteRemoveUser, api.UserRemove{Name: args[0], Unrecorded: unrecorded})
 			if err != nil {
 				return err
 			}
@@ -92,7 +85,7 @@ func (a *app) userCmd() *cobra.Command {
 
 	certificate := a.userCertificateCmd()
 	for _, c := range []*cobra.Command{set, remove, certificate} {
-		c.ValidArgsFunction = complete(a, api.PathUsers, func(u api.User) string { return u.Name })
+		c.ValidArgsFunction = complete(a, api.RouteListUsers, func(u api.User) string { return u.Name })
 	}
 	return a.group(&cobra.Command{Use: "user", Short: "Manage the users of the API"},
 		a.userCreateCmd(), certificate, list, set, remove)
@@ -109,7 +102,7 @@ func (a *app) userCreateCmd() *cobra.Command {
 			return err
 		}
 		return a.writeCertificate("user create", args[0], args[1], func(csr string) (api.Certificate, error) {
-			return post[api.Certificate](ctx, a, api.PathUsers, api.UserCreate{Name: args[0], Role: r,
+			return call(ctx, a, api.RouteCreateUser, api.UserCreate{Name: args[0], Role: r,
 				CredentialCreate: api.CredentialCreate{CSR: csr, ValidFor: valid.Duration}})
 		})
 	})
@@ -130,8 +123,8 @@ func (a *app) userCertificateCmd() *cobra.Command {
 	c := a.verb("certificate NAME DIR", "Create another certificate for a user",
 		func(ctx context.Context, args []string) error {
 			return a.writeCertificate("user certificate", args[0], args[1], func(csr string) (api.Certificate, error) {
-				return post[api.Certificate](ctx, a, userPath(args[0])+"/certificates",
-					api.CredentialCreate{CSR: csr, ValidFor: valid.Duration})
+				return call(ctx, a, api.RouteCreateUserCertificate,
+					withName(args[0], api.CredentialCreate{CSR: csr, ValidFor: valid.Duration}))
 			})
 		})
 	c.Long = `Create another certificate for a user, and write it with its key to the new
@@ -147,7 +140,7 @@ func (a *app) certificateCmd() *cobra.Command {
 	c := a.verb("certificate NAME DIR", "Create the certificate of an administrator",
 		func(ctx context.Context, args []string) error {
 			return a.writeCertificate("cluster certificate", args[0], args[1], func(csr string) (api.Certificate, error) {
-				return post[api.Certificate](ctx, a, api.PathCertificate, api.CertificateRequest{Name: args[0], CSR: csr})
+				return call(ctx, a, api.RouteCreateAdminCertificate, api.CertificateRequest{Name: args[0], CSR: csr})
 			})
 		})
 	c.Long = `Create an administrator's certificate, and write it with its key to the new

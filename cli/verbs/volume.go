@@ -235,7 +235,7 @@ func (a *app) volumeCmd() *cobra.Command {
 		req     api.VolumeCreate
 		labels  []string
 		create  *cobra.Command
-		volumes = complete(a, api.PathVolumes, func(v api.Volume) string { return v.Name })
+		volumes = complete(a, api.RouteListVolumes, func(v api.Volume) string { return v.Name })
 	)
 	create = a.verb("create NAME", "Create a volume", func(ctx context.Context, args []string) error {
 		if err := storeSize("volume create", args[0], req.Store, int64(sz), true); err != nil {
@@ -258,7 +258,7 @@ func (a *app) volumeCmd() *cobra.Command {
 			req.Labels = &parsed
 		}
 		req.Name, req.Size, req.RequestID = args[0], int64(sz), uuid.NewString()
-		v, err := post[api.Volume](ctx, a, api.PathVolumes, req)
+		v, err := call(ctx, a, api.RouteCreateVolume, req)
 		if err != nil {
 			return err
 		}
@@ -293,7 +293,7 @@ every 4 KiB and verified on each read.`
 	a.completeNodes(create, "node")
 
 	show := a.verb("show NAME", "Show the details of a volume", func(ctx context.Context, args []string) error {
-		v, err := get[api.Volume](ctx, a, volumePath(args[0]))
+		v, err := call(ctx, a, api.RouteGetVolume, api.ByName{Name: args[0]})
 		if err != nil {
 			return err
 		}
@@ -309,7 +309,7 @@ every 4 KiB and verified on each read.`
 			if stop && rate != 0 {
 				return usagef("", "volume scrub: --stop and --rate cannot be used together")
 			}
-			d, err := post[api.Done](ctx, a, volumePath(args[0], "scrub"), api.VolumeScrub{Rate: int64(rate), Stop: stop})
+			d, err := call(ctx, a, api.RouteScrubVolume, withName(args[0], api.VolumeScrub{Rate: int64(rate), Stop: stop}))
 			if err != nil {
 				return err
 			}

@@ -235,7 +235,7 @@ func (a *app) volumeAcceptCmd() *cobra.Command {
 			if err := a.confirm(ctx, "let hosts use volume "+args[0]+", although it may be incomplete"); err != nil {
 				return err
 			}
-			done, err := post[api.Done](ctx, a, volumePath(args[0], "accept"), nil)
+			done, err := call(ctx, a, api.RouteAcceptVolume, api.ByName{Name: args[0]})
 			if err != nil {
 				return err
 			}
@@ -248,6 +248,6 @@ Use this command if the import or the restore had reported success, but the
 cluster has lost that fact in a forced quorum or a recovery of its state.
 Otherwise, delete the volume and start again.`
 	c.Example = "  clusteradm volume accept web"
-	c.ValidArgsFunction = complete(a, api.PathVolumes, func(v api.Volume) string { return v.Name })
+	c.ValidArgsFunction = complete(a, api.RouteListVolumes, func(v api.Volume) string { return v.Name })
 	return c
 }

@@ -38,7 +38,7 @@ ran "cluster rotate-keys". That file needs no passphrase.`
 		}
 		ctx, cancel := context.WithTimeout(c.Context(), a.timeout)
 		defer cancel()
-		d, err := post[api.Done](ctx, a, api.PathVolumeKeys, q)
+		d, err := call(ctx, a, api.RouteImportVolumeKeys, q)
 		if err != nil {
 			return err
 		}

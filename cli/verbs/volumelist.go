@@ -2,7 +2,6 @@ package verbs
 
 import (
 	"context"
-	"net/url"
 	"slices"
 	"strings"
 
@@ -23,21 +22,16 @@ func (a *app) volumeListCmd() *cobra.Command {
 			return err
 		}
 		var selector api.Selector
-		query := url.Values{}
 		if len(selectors) > 0 {
-			query.Set("selector", strings.Join(selectors, ","))
-			if selector, err = api.ParseSelector(query.Get("selector")); err != nil {
+			if selector, err = api.ParseSelector(strings.Join(selectors, ",")); err != nil {
 				return err
 			}
-		}
-		if tenant != "" {
-			query.Set("tenant", tenant)
 		}
 		excluded := func(owner string, labels api.Labels) bool {
 			return tenant != "" && owner != tenant || !selector.Matches(labels)
 		}
 		if deleted {
-			l, err := get[api.List[api.DeletedVolume]](ctx, a, api.PathDeleted)
+			l, err := get(ctx, a, api.RouteListDeletedVolumes)
 			if err != nil {
 				return err
 			}
@@ -47,7 +41,7 @@ func (a *app) volumeListCmd() *cobra.Command {
 			}
 			return printList(a, l, deletedView())
 		}
-		l, err := getList[api.Volume](ctx, a, strings.TrimSuffix(api.PathVolumes+"?"+query.Encode(), "?"))
+		l, err := sendList(ctx, a, api.RouteListVolumes.With(api.VolumeQuery{Selector: selector, Tenant: tenant}))
 		if err != nil {
 			return err
 		}

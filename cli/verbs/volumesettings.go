@@ -31,7 +31,7 @@ func (a *app) volumeSetCmd() *cobra.Command {
 		if err != nil {
 			return err
 		}
-		v, err := post[api.Volume](ctx, a, volumePath(args[0], "settings"), q)
+		v, err := call(ctx, a, api.RouteSetVolumeSettings, withName(args[0], q))
 		if err != nil {
 			return err
 		}

@@ -100,7 +100,7 @@ func (a *app) pollVolume(ctx context.Context, name string, done func(*api.Volume
 	loop := a.patientWait(bar)
 	loop.FirstMustSucceed = !a.answered.Load()
 	return poll.Until(ctx, loop, func(ctx context.Context) (api.Volume, error) {
-		return get[api.Volume](ctx, a, volumePath(name))
+		return call(ctx, a, api.RouteGetVolume, api.ByName{Name: name})
 	}, func(v api.Volume) (bool, error) {
 		name = v.UUID // the volume may be renamed meanwhile
 		return done(&v, bar), nil

@@ -13,9 +13,9 @@ import (
 // pollInterval is the pause between two requests of a command that waits.
 const pollInterval = 200 * time.Millisecond
 
-// reader returns the function with which poll.Until reads the document at path.
-func reader[T any](a *app, path string) func(context.Context) (T, error) {
-	return func(ctx context.Context) (T, error) { return get[T](ctx, a, path) }
+// reader returns the function with which poll.Until repeats a request.
+func reader[R any](a *app, request api.Request[R]) func(context.Context) (R, error) {
+	return func(ctx context.Context) (R, error) { return send(ctx, a, request) }
 }
 
 // shortWait returns the loop for a wait that --timeout limits through its context.

@@ -21,7 +21,7 @@ const consoleFormat = 3
 
 func (a *app) webCmd() *cobra.Command {
 	disable := a.verb("disable", "Stop the web console on all nodes", func(ctx context.Context, _ []string) error {
-		d, err := post[api.Done](ctx, a, api.PathWebDisable, nil)
+		d, err := call(ctx, a, api.RouteDisableWeb, api.Empty{})
 		if err != nil {
 			return err
 		}
@@ -71,7 +71,7 @@ for a user invalidates the previous link for that user.`
 }
 
 func (a *app) createWebLink(ctx context.Context, q api.WebLinkCreate) error {
-	link, err := post[api.WebLink](ctx, a, api.PathWebLinks, q)
+	link, err := call(ctx, a, api.RouteCreateWebLink, q)
 	if err != nil {
 		return err
 	}
@@ -104,7 +104,7 @@ func (a *app) createWebLink(ctx context.Context, q api.WebLinkCreate) error {
 func (a *app) awaitConsole(ctx context.Context) (console api.WebConsole, isLocal bool, err error) {
 	const patience = 5 * time.Second
 	began := time.Now()
-	_, err = poll.Until(ctx, shortWait(), reader[api.WebStatus](a, api.PathWebStatus), func(s api.WebStatus) (bool, error) {
+	_, err = poll.Until(ctx, shortWait(), reader(a, api.RouteGetWebStatus.With(api.None{})), func(s api.WebStatus) (bool, error) {
 		own := slices.IndexFunc(s.Consoles, func(c api.WebConsole) bool { return c.Node == s.Node })
 		other := slices.IndexFunc(s.Consoles, func(c api.WebConsole) bool { return c.Online && c.Error == "" })
 		switch {
@@ -134,7 +134,7 @@ func (a *app) consoleHint(ctx context.Context, st api.Status) string {
 	}
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
-	s, err := get[api.WebStatus](ctx, a, api.PathWebStatus)
+	s, err := get(ctx, a, api.RouteGetWebStatus)
 	switch {
 	case err != nil, s.Stale && !s.Enabled: // the rest of the status does not depend on the console
 		return ""
@@ -174,7 +174,7 @@ func certificateSource(c api.WebCertificate) string {
 
 func (a *app) webStatusCmd() *cobra.Command {
 	return a.verb("status", "Show the address and state of each node's web console", func(ctx context.Context, _ []string) error {
-		s, err := get[api.WebStatus](ctx, a, api.PathWebStatus)
+		s, err := get(ctx, a, api.RouteGetWebStatus)
 		switch {
 		case err != nil:
 			return err
@@ -229,7 +229,7 @@ func (a *app) printWebCertificate(c api.WebCertificate) error {
 
 func (a *app) webCertCmd() *cobra.Command {
 	use := func(ctx context.Context, q api.WebCertificateSet) error {
-		c, err := post[api.WebCertificate](ctx, a, api.PathWebCertificate, q)
+		c, err := call(ctx, a, api.RouteSetWebCertificate, q)
 		if err != nil {
 			return err
 		}
@@ -256,7 +256,7 @@ ACME client can renew them. Add the certificate's name with "web name add".`
 		return use(ctx, api.WebCertificateSet{})
 	})
 	show := a.verb("show", "Show the certificate of this node's web console", func(ctx context.Context, _ []string) error {
-		s, err := get[api.WebStatus](ctx, a, api.PathWebStatus)
+		s, err := get(ctx, a, api.RouteGetWebStatus)
 		if err != nil {
 			return err
 		}
@@ -274,7 +274,7 @@ func (a *app) webNameCmd() *cobra.Command {
 	var node string
 	add := a.verb("add NAME", "Accept a host name in the address of the web console", func(ctx context.Context,
 		args []string) error {
-		d, err := post[api.Done](ctx, a, api.PathWebNames, api.WebName{Name: args[0], Node: node})
+		d, err := call(ctx, a, api.RouteAddWebName, api.WebName{Name: args[0], Node: node})
 		if err != nil {
 			return err
 		}
@@ -289,7 +289,7 @@ A node with a self-signed certificate generates a new one that has the name.`
 	add.Flags().StringVar(&node, "node", "", "also use the name in links to this node's console")
 	onlyOnce(add, "node")
 	list := a.verb("list", "List the added host names", func(ctx context.Context, _ []string) error {
-		s, err := get[api.WebStatus](ctx, a, api.PathWebStatus)
+		s, err := get(ctx, a, api.RouteGetWebStatus)
 		if err != nil {
 			return err
 		}
@@ -301,5 +301,5 @@ A node with a self-signed certificate generates a new one that has the name.`
 				}})
 	})
 	return a.group(&cobra.Command{Use: "name", Short: "Manage the host names of the web console"},
-		add, list, a.deleteVerb("remove NAME", "Stop accepting a host name", api.PathWebNames, ""))
+		add, list, a.deleteVerb("remove NAME", "Stop accepting a host name", byName(api.RouteRemoveWebName)))
 }

@@ -11,7 +11,7 @@ import (
 
 func (a *app) webUserCmd() *cobra.Command {
 	list := a.verb("list", "List the users that can log in to the web console", func(ctx context.Context, _ []string) error {
-		l, err := get[api.List[api.WebUser]](ctx, a, api.PathWebUsers)
+		l, err := get(ctx, a, api.RouteListWebUsers)
 		if err != nil {
 			return err
 		}
@@ -25,7 +25,7 @@ func (a *app) webUserCmd() *cobra.Command {
 			}})
 	})
 	sessions := a.verb("sessions", "List the open sessions of the web console", func(ctx context.Context, _ []string) error {
-		l, err := get[api.List[api.WebLogin]](ctx, a, api.PathWebSessions)
+		l, err := get(ctx, a, api.RouteListWebSessions)
 		if err != nil {
 			return err
 		}
@@ -39,19 +39,19 @@ func (a *app) webUserCmd() *cobra.Command {
 				{head: "EXPIRES", wide: true, cell: func(s api.WebLogin) string { return when(s.Expires) }},
 			}})
 	})
-	closeSession := a.deleteVerb("close-session ID", "Close one session of the web console", api.PathWebSessions, "")
-	closeSession.ValidArgsFunction = complete(a, api.PathWebSessions, func(s api.WebLogin) string { return s.ID })
+	closeSession := a.deleteVerb("close-session ID", "Close one session of the web console", byID(api.RouteCloseWebSession))
+	closeSession.ValidArgsFunction = complete(a, api.RouteListWebSessions, func(s api.WebLogin) string { return s.ID })
 
-	logout := a.deleteVerb("logout NAME", "Close all sessions of a user", api.PathWebUsers, "/sessions")
+	logout := a.deleteVerb("logout NAME", "Close all sessions of a user", byName(api.RouteLogOutWebUser))
 	resetTOTP := a.deleteVerb("reset-totp NAME", "Delete the second factor of a user who has lost the device",
-		api.PathWebUsers, "/totp")
+		byName(api.RouteResetSecondFactor))
 	remove := a.deleteVerb("remove NAME", "Delete the password, the second factor and the sessions of a user",
-		api.PathWebUsers, "")
+		byName(api.RouteRemoveWebUser))
 	remove.Long = `Delete the password, the second factor and the sessions of a user, who can then
 no longer log in to the web console. The user keeps its role and its
 certificates. "user remove" deletes those too.`
 	for _, c := range []*cobra.Command{logout, resetTOTP, remove} {
-		c.ValidArgsFunction = complete(a, api.PathWebUsers, func(u api.WebUser) string { return u.Name })
+		c.ValidArgsFunction = complete(a, api.RouteListWebUsers, func(u api.WebUser) string { return u.Name })
 	}
 	group := &cobra.Command{Use: "user", Short: "Manage the logins and sessions of the web console",
 		Long: `Manage the logins and sessions of the web console. "web link" creates a user or

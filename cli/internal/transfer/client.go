@@ -28,24 +28,24 @@ type Client struct {
 	Timeout time.Duration
 }
 
-// do sends a request, and repeats it after temporary errors.
-func (c Client) do(ctx context.Context, method, path string, in, out any) error {
+// retrying sends a request, and repeats it after temporary errors.
+func retrying[R any](ctx context.Context, c Client, request api.Request[R]) (R, error) {
 	ctx, cancel := context.WithTimeout(ctx, c.Timeout)
 	defer cancel()
-	_, err := poll.Until(ctx, poll.Loop{Interval: retryPause},
-		func(ctx context.Context) (any, error) { return nil, c.API.Do(ctx, method, path, in, out) },
-		func(any) (bool, error) { return true, nil })
+	response, err := poll.Until(ctx, poll.Loop{Interval: retryPause},
+		func(ctx context.Context) (R, error) { return request.Send(ctx, c.API) },
+		func(R) (bool, error) { return true, nil })
 	if expired := poll.AsExpired(err); expired != nil {
-		return expired.Last
+		err = expired.Last
 	}
-	return err
+	return response, err
 }
 
 // once sends a request without repeating it, so that a wrong address is reported immediately.
-func (c Client) once(ctx context.Context, method, path string, in, out any) error {
+func once[R any](ctx context.Context, c Client, request api.Request[R]) (R, error) {
 	ctx, cancel := context.WithTimeout(ctx, c.Timeout)
 	defer cancel()
-	return c.API.Do(ctx, method, path, in, out)
+	return request.Send(ctx, c.API)
 }
 
 // sleep reports whether the time d has passed before ctx ended.
@@ -58,14 +58,14 @@ func sleep(ctx context.Context, d time.Duration) bool {
 	}
 }
 
-// keepAlive posts the result of body to path at intervals, until stop is called. It ignores errors,
+// keepAlive sends the result of request at intervals, until stop is called. It ignores errors,
 // because the data requests report those that matter.
-func (c Client) keepAlive(ctx context.Context, path string, body func() any) (stop func()) {
+func (c Client) keepAlive(ctx context.Context, request func() api.Request[api.Done]) (stop func()) {
 	ctx, cancel := context.WithCancel(ctx)
 	var wg sync.WaitGroup
 	wg.Go(func() {
 		for sleep(ctx, keepAliveInterval) {
-			_ = c.once(ctx, "POST", path, body(), nil)
+			_, _ = once(ctx, c, request())
 		}
 	})
 	return func() {

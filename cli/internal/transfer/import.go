@@ -3,7 +3,6 @@ package transfer
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"sync"
 	"time"
 
@@ -29,20 +28,21 @@ const spacePause = 2 * time.Second
 
 // BeginImport creates a volume. The caller must call Fill, and then Finish or Abort.
 func (c Client) BeginImport(ctx context.Context, q api.ImportCreate) (*Import, error) {
-	m := &Import{client: c}
 	// An interrupt must not lose the response, which is needed to erase the volume.
-	return m, c.once(context.WithoutCancel(ctx), "POST", api.PathImports, q, &m.Volume)
+	v, err := once(context.WithoutCancel(ctx), c, api.RouteBeginImport.With(q))
+	return &Import{Volume: v, client: c}, err
 }
 
-func (m *Import) path() string { return api.PathImports + "/" + m.Volume.UUID }
-
-func (m *Import) dataPath(off int64) string { return fmt.Sprintf("%s/data?offset=%d", m.path(), off) }
+// writeAt returns the request that writes at off. It has no data yet.
+func (m *Import) writeAt(off int64) api.Request[api.Done] {
+	return api.RouteWriteImport.With(api.ImportWrite{ID: m.Volume.UUID, Offset: off})
+}
 
 // Fill sends the data of an image. It calls progress with the offset that it has reached. It
 // waits while the disk is nearly full.
 func (m *Import) Fill(ctx context.Context, image *diskimage.Image, progress func(done int64)) error {
 	// An image can have so many zeroes that nothing is written for minutes.
-	defer m.client.keepAlive(ctx, m.dataPath(0), func() any { return nil })()
+	defer m.client.keepAlive(ctx, func() api.Request[api.Done] { return m.writeAt(0) })()
 	group, running := errgroup.WithContext(ctx)
 	group.SetLimit(parallel)
 	for off := int64(0); off < image.Size && running.Err() == nil; off += diskimage.ChunkSize {
@@ -72,7 +72,7 @@ func (m *Import) send(ctx context.Context, p []byte, off int64) error {
 		return nil
 	}
 	for {
-		err := m.client.do(ctx, "POST", m.dataPath(off+from), api.RawBody(p[from:to]), nil)
+		_, err := retrying(ctx, m.client, m.writeAt(off+from).WithBytes(p[from:to]))
 		if err == nil || api.AsError(err).Reason != api.ReasonNoSpace {
 			return err
 		}
@@ -86,12 +86,12 @@ func (m *Import) send(ctx context.Context, p []byte, off int64) error {
 }
 
 // Finish makes the volume available to hosts.
-func (m *Import) Finish(ctx context.Context) (v api.Volume, err error) {
-	err = m.client.do(ctx, "POST", m.path()+"/finish", nil, &v)
-	return v, err
+func (m *Import) Finish(ctx context.Context) (api.Volume, error) {
+	return retrying(ctx, m.client, api.RouteFinishImport.With(api.ByID{ID: m.Volume.UUID}))
 }
 
 // Abort erases the volume, even if ctx has ended.
 func (m *Import) Abort(ctx context.Context) error {
-	return m.client.once(context.WithoutCancel(ctx), "DELETE", m.path(), nil, nil)
+	_, err := once(context.WithoutCancel(ctx), m.client, api.RouteAbortImport.With(api.ByID{ID: m.Volume.UUID}))
+	return err
 }

@@ -3,7 +3,6 @@ package transfer
 import (
 	"context"
 	"fmt"
-	"net/url"
 	"sort"
 	"sync/atomic"
 
@@ -31,31 +30,32 @@ type window struct {
 
 // Open begins an export, which lasts until Close.
 func (c Client) Open(ctx context.Context, q api.ExportCreate) (*Snapshot, error) {
-	s := &Snapshot{client: c}
 	// An interrupt must not lose the response, which is needed to remove a temporary snapshot.
-	if err := c.once(context.WithoutCancel(ctx), "POST", api.PathExports, q, &s.Export); err != nil {
+	export, err := once(context.WithoutCancel(ctx), c, api.RouteBeginExport.With(q))
+	if err != nil {
 		return nil, err
 	}
-	s.stopKeepAlive = c.keepAlive(ctx, s.path()+"/progress", func() any { return api.ExportProgress{Done: s.done.Load()} })
+	s := &Snapshot{Export: export, client: c}
+	s.stopKeepAlive = c.keepAlive(ctx, func() api.Request[api.Done] { return s.progress(s.done.Load()) })
 	return s, nil
 }
 
-func (s *Snapshot) path() string { return api.PathExports + "/" + url.PathEscape(s.ID) }
+// progress returns the request that reports how many bytes are done.
+func (s *Snapshot) progress(done int64) api.Request[api.Done] {
+	return api.RouteReportExportProgress.With(api.Identified[api.ExportProgress]{ID: s.ID, Body: api.ExportProgress{Done: done}})
+}
 
 // ReportSuccess lets the export's task end as a success. It ignores errors, because the data is complete.
 func (s *Snapshot) ReportSuccess(ctx context.Context) {
 	s.stopKeepAlive()
-	_ = s.client.once(context.WithoutCancel(ctx), "POST", s.path()+"/progress", api.ExportProgress{Done: s.Size}, nil)
+	_, _ = once(context.WithoutCancel(ctx), s.client, s.progress(s.Size))
 }
 
 // Close ends the export. After an error, the cluster ends the export itself within minutes.
 func (s *Snapshot) Close() error {
 	s.stopKeepAlive()
-	return s.client.once(context.Background(), "DELETE", s.path(), nil, nil)
-}
-
-func (s *Snapshot) get(ctx context.Context, what string, off, n int64, out any) error {
-	return s.client.do(ctx, "GET", fmt.Sprintf("%s/%s?offset=%d&length=%d", s.path(), what, off, n), nil, out)
+	_, err := once(context.Background(), s.client, api.RouteEndExport.With(api.ByID{ID: s.ID}))
+	return err
 }
 
 func (s *Snapshot) Info() block.Info {
@@ -65,7 +65,8 @@ func (s *Snapshot) Info() block.Info {
 
 // read returns n bytes, which are at most api.MaxTransfer.
 func (s *Snapshot) read(ctx context.Context, off, n int64) (data api.RawBody, err error) {
-	if err = s.get(ctx, "data", off, n, &data); err == nil && int64(len(data)) != n {
+	data, err = retrying(ctx, s.client, api.RouteReadExport.With(api.ExportRange{ID: s.ID, Offset: off, Length: n}))
+	if err == nil && int64(len(data)) != n {
 		err = fmt.Errorf("read %d bytes at offset %d: the response has %d bytes", n, off, len(data))
 	}
 	return data, err
@@ -86,17 +87,17 @@ func (s *Snapshot) Extents(ctx context.Context, off, n int64) ([]block.Extent, e
 	if err := s.Info().Check(off, n); err != nil {
 		return nil, err
 	}
-	return s.extents(ctx, "allocated", &s.allocated, off, off+n)
+	return s.extents(ctx, api.RouteListExportAllocated, &s.allocated, off, off+n)
 }
 
 // Changes is like Extents, but Mapped marks the blocks that may differ from the snapshot that
 // api.ExportCreate.Since names. The range must be within the snapshot.
 func (s *Snapshot) Changes(ctx context.Context, off, n int64) ([]block.Extent, error) {
-	return s.extents(ctx, "changed", &s.changed, off, off+n)
+	return s.extents(ctx, api.RouteListExportChanged, &s.changed, off, off+n)
 }
 
-func (s *Snapshot) extents(ctx context.Context, what string, cache *atomic.Pointer[window],
-	off, end int64) (out []block.Extent, err error) {
+func (s *Snapshot) extents(ctx context.Context, route api.Endpoint[api.ExportRange, api.ByteRanges],
+	cache *atomic.Pointer[window], off, end int64) (out []block.Extent, err error) {
 	extendTo := func(to int64, mapped bool) {
 		if to = min(to, end); to <= off {
 			return
@@ -111,7 +112,8 @@ func (s *Snapshot) extents(ctx context.Context, what string, cache *atomic.Point
 		w, start := cache.Load(), off-off%api.MaxExtentRange
 		if w == nil || w.off != start {
 			w = &window{off: start}
-			if err := s.get(ctx, what, start, min(api.MaxExtentRange, s.Size-start), &w.ByteRanges); err != nil {
+			q := api.ExportRange{ID: s.ID, Offset: start, Length: min(api.MaxExtentRange, s.Size-start)}
+			if w.ByteRanges, err = retrying(ctx, s.client, route.With(q)); err != nil {
 				return nil, err
 			}
 			cache.Store(w)

@@ -3,7 +3,6 @@ package controller
 import (
 	"cmp"
 	"context"
-	"net/http"
 	"slices"
 	"strconv"
 
@@ -170,7 +169,7 @@ func (t *tenant) create(ctx context.Context, c *creation) (v api.Volume, err err
 	if err == nil && inRange(c.request.GetCapacityRange(), old.Size) {
 		q.Size = old.Size
 	}
-	err = t.Do(ctx, http.MethodPost, api.PathVolumes, q, &v)
+	v, err = call(ctx, t, api.RouteCreateVolume, q)
 	if err != nil && api.AsError(err).Reason == api.ReasonNoNodes {
 		err = api.Errorf(api.CodeRefused, "clusteradm node list, or use a StorageClass with fewer replicas or minReplicas",
 			"%v", err).WithReason(api.ReasonNoNodes)

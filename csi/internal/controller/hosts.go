@@ -101,11 +101,11 @@ func (s *Server) removeIdleHosts(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	disks, err := list[api.Disk](ctx, t, api.PathDisks, nil)
+	disks, err := list(ctx, t, api.RouteListDisks.With(api.None{}))
 	if err != nil {
 		return err
 	}
-	hosts, err := list[api.Host](ctx, t, api.PathHosts, nil)
+	hosts, err := list(ctx, t, api.RouteListHosts.With(api.None{}))
 	if err != nil {
 		return err
 	}
@@ -114,7 +114,7 @@ func (s *Server) removeIdleHosts(ctx context.Context) error {
 		return err
 	}
 	for _, name := range expired {
-		switch err := t.remove(ctx, api.PathHosts+"/"+name); {
+		switch err := t.remove(ctx, api.RouteRemoveHost.With(api.ByName{Name: name})); {
 		case err == nil:
 			s.log.Info("record of an idle host removed", zap.String("host", name))
 		case api.AsError(err).Code == api.CodeRefused && api.AsError(err).Reason == api.ReasonRevoked:

@@ -3,7 +3,6 @@ package controller
 import (
 	"cmp"
 	"context"
-	"net/http"
 	"strings"
 
 	"github.com/container-storage-interface/spec/lib/go/csi"
@@ -62,20 +61,20 @@ func parseAttach(q *csi.ControllerPublishVolumeRequest) (*api.DiskAttach, error)
 }
 
 func (t *tenant) attach(ctx context.Context, q *api.DiskAttach, key string) (*csi.ControllerPublishVolumeResponse, error) {
-	var self api.Self // the addresses in the token may be outdated
-	if err := t.Do(ctx, http.MethodGet, api.PathSelf, nil, &self); err != nil {
+	self, err := call(ctx, t, api.RouteGetSelf, api.None{}) // the addresses in the token may be outdated
+	if err != nil {
 		return nil, err
 	}
-	hosts := api.PathTenants + "/" + t.id.Name + "/hosts"
-	if err := t.Do(ctx, http.MethodPost, hosts, api.ManagedHost{Name: q.Host, Key: key}, nil); err != nil {
+	host := api.Named[api.ManagedHost]{Name: t.id.Name, Body: api.ManagedHost{Name: q.Host, Key: key}}
+	if _, err := call(ctx, t, api.RouteSetManagedHost, host); err != nil {
 		if api.AsError(err).Reason == api.ReasonRevoked {
 			return nil, api.Errorf(api.CodeRefused, "drain the node, remove /var/lib/blockhouse-csi there, and delete the "+
 				"driver's pod on it", "%v", err)
 		}
 		return nil, err
 	}
-	var g api.DiskGrant
-	if err := t.Do(ctx, http.MethodPost, api.PathDisks, q, &g); err != nil {
+	g, err := call(ctx, t, api.RouteAttachDisk, *q)
+	if err != nil {
 		if isNotFound(err) {
 			return nil, api.Errorf(api.CodeNotFound, "clusteradm volume list --deleted, or clusteradm volume recover after a restore",
 				"%v", err)
@@ -116,11 +115,11 @@ func (s *Server) ControllerUnpublishVolume(ctx context.Context, q *csi.Controlle
 }
 
 func (t *tenant) detach(ctx context.Context, volume, host string) error {
-	return t.remove(ctx, api.PathDisks+"/"+volume+"/"+host)
+	return t.remove(ctx, api.RouteDetachDisk.With(api.DiskDetach{Volume: volume, Host: host}))
 }
 
 func (t *tenant) detachAll(ctx context.Context, volume string) error {
-	disks, err := list[api.Disk](ctx, t, api.PathDisks, nil)
+	disks, err := list(ctx, t, api.RouteListDisks.With(api.None{}))
 	for _, d := range disks.Items {
 		if err == nil && d.UUID == volume && d.Host != "" { // the hosts of other owners have no name
 			err = t.detach(ctx, volume, d.Host)
@@ -132,7 +131,7 @@ func (t *tenant) detachAll(ctx context.Context, volume string) error {
 // publishedNodes returns the IDs of the nodes that have each volume, by its UUID. The attacher repeats
 // an attachment unless it finds exactly the node's current ID, which includes the key.
 func (t *tenant) publishedNodes(ctx context.Context) (map[string][]string, error) {
-	disks, err := list[api.Disk](ctx, t, api.PathDisks, nil)
+	disks, err := list(ctx, t, api.RouteListDisks.With(api.None{}))
 	nodes := map[string][]string{}
 	for _, d := range disks.Items {
 		if host, own := strings.CutPrefix(d.Host, t.owned("")); own {

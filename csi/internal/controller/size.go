@@ -4,8 +4,6 @@ import (
 	"cmp"
 	"context"
 	"math"
-	"net/http"
-	"strconv"
 
 	"github.com/container-storage-interface/spec/lib/go/csi"
 	"google.golang.org/grpc/codes"
@@ -77,7 +75,7 @@ func (s *Server) ControllerExpandVolume(ctx context.Context, q *csi.ControllerEx
 	return plugin.Run(ctx, s.ops, "expand", id.UUID+"/size", func(ctx context.Context) (*csi.ControllerExpandVolumeResponse, error) {
 		v, err := t.volume(ctx, id.UUID)
 		if err == nil && v.Size < want {
-			err = t.Do(ctx, http.MethodPost, volumePath(id.UUID)+"/resize", api.VolumeResize{Size: want}, &v)
+			v, err = call(ctx, t, api.RouteResizeVolume, api.Named[api.VolumeResize]{Name: id.UUID, Body: api.VolumeResize{Size: want}})
 		}
 		if refusal := plugin.Status(err); refusal.Code() == codes.ResourceExhausted {
 			// After that code, the resizer would insist on this size even if the claim is corrected.
@@ -101,7 +99,7 @@ func (s *Server) GetCapacity(ctx context.Context, q *csi.GetCapacityRequest) (*c
 	// While a node is down, volumes are created with fewer replicas.
 	var space api.Capacity
 	for n := c.replicas; n >= c.minReplicas; n-- {
-		if err := t.Do(ctx, http.MethodGet, api.PathCapacity+"?replicas="+strconv.Itoa(n), nil, &space); err != nil {
+		if space, err = call(ctx, t, api.RouteGetCapacity, api.CapacityQuery{Replicas: n}); err != nil {
 			return nil, err
 		}
 		if space.Nodes >= n {

@@ -5,8 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net/http"
-	"net/url"
 	"regexp"
 	"slices"
 	"strings"
@@ -65,9 +63,9 @@ func (s *Server) CreateSnapshot(ctx context.Context, q *csi.CreateSnapshotReques
 		if err != nil {
 			return nil, creationError(err)
 		}
-		var taken api.SnapshotGroup
 		create := api.SnapshotCreate{Volumes: []string{volume}, Name: name, Labels: labels, IfNotExists: true}
-		if err := t.Do(ctx, http.MethodPost, api.PathSnapshots, create, &taken); err != nil {
+		taken, err := call(ctx, t, api.RouteCreateSnapshot, create)
+		if err != nil {
 			return nil, snapshotError(err, exists)
 		}
 		if len(taken.Snapshots) != 1 {
@@ -89,7 +87,7 @@ func snapshotError(err error, exists bool) error {
 // checkSnapshotName reports whether a snapshot exists. It refuses a name that another volume uses,
 // because CSI names are unique among all volumes.
 func (t *tenant) checkSnapshotName(ctx context.Context, volume, name string) (exists bool, err error) {
-	l, err := list[api.Snapshot](ctx, t, api.PathSnapshots, api.ListQuery{Filter: "name=" + name}.Values())
+	l, err := list(ctx, t, api.RouteListSnapshots.With(api.SnapshotQuery{}).Select(api.ListQuery{Filter: "name=" + name}))
 	for _, x := range l.Items {
 		if err == nil && x.VolumeUUID != volume {
 			err = api.Errorf(api.CodeExists, advice.Run("snapshot list %s", x.Volume),
@@ -107,7 +105,8 @@ func (s *Server) DeleteSnapshot(ctx context.Context, q *csi.DeleteSnapshotReques
 		return &csi.DeleteSnapshotResponse{}, plugin.Required("snapshot_id", id)
 	}
 	return change(ctx, s, "delete snapshot", volume, func(ctx context.Context, t *tenant) (*csi.DeleteSnapshotResponse, error) {
-		return &csi.DeleteSnapshotResponse{}, t.remove(ctx, api.SnapshotPath(volume.UUID, snapshot))
+		request := api.RouteRemoveSnapshot.With(api.OfSnapshot[api.None]{Volume: volume.UUID, Name: snapshot})
+		return &csi.DeleteSnapshotResponse{}, t.remove(ctx, request)
 	})
 }
 
@@ -143,11 +142,7 @@ func (s *Server) ListSnapshots(ctx context.Context, q *csi.ListSnapshotsRequest)
 
 // snapshots returns the snapshots of one volume, which need not exist, or of all if volume is empty.
 func (t *tenant) snapshots(ctx context.Context, volume string) ([]api.Snapshot, error) {
-	q := url.Values{}
-	if volume != "" {
-		q.Set("volume", volume)
-	}
-	l, err := list[api.Snapshot](ctx, t, api.PathSnapshots, q)
+	l, err := list(ctx, t, api.RouteListSnapshots.With(api.SnapshotQuery{Volume: volume}))
 	if isNotFound(err) {
 		return nil, nil
 	}

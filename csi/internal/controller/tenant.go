@@ -3,8 +3,6 @@ package controller
 import (
 	"context"
 	"fmt"
-	"net/http"
-	"net/url"
 	"slices"
 	"sync"
 
@@ -86,11 +84,13 @@ func (t *tenant) volumeID(uuid string) string {
 // owned returns the full name of one of the tenant's volumes or hosts.
 func (t *tenant) owned(name string) string { return t.id.Name + "." + name }
 
-func volumePath(volume string) string { return api.PathVolumes + "/" + volume }
+func call[Q, R any](ctx context.Context, t *tenant, route api.Endpoint[Q, R], q Q) (R, error) {
+	return api.Call(ctx, t.Client.Client, route, q)
+}
 
 // volume returns a volume by its UUID or full name.
 func (t *tenant) volume(ctx context.Context, volume string) (v api.Volume, err error) {
-	if err = t.Do(ctx, http.MethodGet, volumePath(volume), nil, &v); err == nil && v.Health == api.HealthNoQuorum {
+	if v, err = call(ctx, t, api.RouteGetVolume, api.ByName{Name: volume}); err == nil && v.Health == api.HealthNoQuorum {
 		err = errNoQuorum
 	}
 	return v, err
@@ -98,8 +98,8 @@ func (t *tenant) volume(ctx context.Context, volume string) (v api.Volume, err e
 
 // remove deletes an object, and succeeds if the object does not exist. A node without quorum never
 // reports an object as missing.
-func (t *tenant) remove(ctx context.Context, path string) error {
-	if err := t.Do(ctx, http.MethodDelete, path, nil, nil); !isNotFound(err) {
+func (t *tenant) remove(ctx context.Context, request api.Request[api.Done]) error {
+	if _, err := request.Send(ctx, t.Client.Client); !isNotFound(err) {
 		return err
 	}
 	return nil
@@ -108,8 +108,8 @@ func (t *tenant) remove(ctx context.Context, path string) error {
 var errNoQuorum = api.Errorf(api.CodeNoQuorum, "clusteradm status", "the storage node that responded has no quorum")
 
 // list returns a list that is known to be current.
-func list[T any](ctx context.Context, t *tenant, path string, q url.Values) (l api.List[T], err error) {
-	if err = t.Do(ctx, http.MethodGet, path+"?"+q.Encode(), nil, &l); err == nil && l.Stale {
+func list[T any](ctx context.Context, t *tenant, request api.Request[api.List[T]]) (l api.List[T], err error) {
+	if l, err = request.Send(ctx, t.Client.Client); err == nil && l.Stale {
 		err = errNoQuorum
 	}
 	return l, err

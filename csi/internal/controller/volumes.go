@@ -3,7 +3,6 @@ package controller
 import (
 	"cmp"
 	"context"
-	"net/http"
 	"strings"
 
 	"github.com/container-storage-interface/spec/lib/go/csi"
@@ -27,7 +26,7 @@ func (s *Server) DeleteVolume(ctx context.Context, q *csi.DeleteVolumeRequest) (
 		return &csi.DeleteVolumeResponse{}, plugin.Required("volume_id", q.GetVolumeId())
 	}
 	return change(ctx, s, "delete", id, func(ctx context.Context, t *tenant) (*csi.DeleteVolumeResponse, error) {
-		err := t.remove(ctx, volumePath(id.UUID))
+		err := t.remove(ctx, api.RouteDeleteVolume.With(api.VolumeDelete{Name: id.UUID}))
 		if err != nil && api.AsError(err).Reason == api.ReasonAttached { // a detach would let the next retry delete it
 			err = api.Errorf(api.CodeRefused, "if the data is still needed, set the reclaim policy of this PersistentVolume "+
 				"to Retain; otherwise run "+advice.Run("disk detach %s --host HOST", id.UUID), "%v", err)
@@ -76,7 +75,8 @@ func (t *tenant) setLimits(ctx context.Context, v *api.Volume, limits api.Volume
 	if v.Limits == limits {
 		return nil
 	}
-	return t.Do(ctx, http.MethodPost, volumePath(v.UUID)+"/limit", limits, nil)
+	_, err := call(ctx, t, api.RouteLimitVolume, api.Named[api.VolumeLimits]{Name: v.UUID, Body: limits})
+	return err
 }
 
 // ValidateVolumeCapabilities confirms the capabilities if the volume supports all of them.
@@ -120,7 +120,7 @@ func (s *Server) ListVolumes(ctx context.Context, q *csi.ListVolumesRequest) (*c
 	if err != nil {
 		return nil, err
 	}
-	l, err := list[api.Volume](ctx, t, api.PathVolumes, api.ListQuery{After: after, Limit: int(q.GetMaxEntries())}.Values())
+	l, err := list(ctx, t, api.RouteListVolumes.With(api.VolumeQuery{List: &api.ListQuery{After: after, Limit: int(q.GetMaxEntries())}}))
 	out := &csi.ListVolumesResponse{NextToken: l.Next}
 	for _, v := range l.Items {
 		out.Entries = append(out.Entries, &csi.ListVolumesResponse_Entry{

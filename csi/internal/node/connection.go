@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"net/http"
 	"os"
 	"path/filepath"
 	"sync"
@@ -150,23 +149,24 @@ func (c *connection) learn(a *plugin.Attachment, hasVolumes bool) error {
 	return nil
 }
 
-func (c *connection) request(ctx context.Context, method string, in, out any) error {
+func call[Q, R any](ctx context.Context, c *connection, route api.Endpoint[Q, R], q Q) (response R, err error) {
 	c.mu.Lock()
 	client := c.client
 	c.mu.Unlock()
 	if client == nil {
-		return api.Errorf(api.CodeUnreachable, "drain the node", "the cluster is unknown, because %s is missing", c.file)
+		return response, api.Errorf(api.CodeUnreachable, "drain the node", "the cluster is unknown, because %s is missing", c.file)
 	}
 	ctx, cancel := context.WithTimeout(ctx, requestTime)
 	defer cancel()
-	return client.Do(ctx, method, api.PathDisks, in, out)
+	request := route.With(q)
+err = client.Do(ctx, request.Method, request.URL(), request.Body, &response)
+return response, err
 }
 
 // Attach returns the login details of a disk that the controller has attached to this node.
-func (c *connection) Attach(ctx context.Context, q api.DiskAttach) (g api.DiskGrant, err error) {
+func (c *connection) Attach(ctx context.Context, q api.DiskAttach) (api.DiskGrant, error) {
 	q.Held, q.InUse = true, q.InUse && !mutation.Off(mutation.CSIChecksGrant)
-	err = c.request(ctx, http.MethodPost, q, &g)
-	return g, err
+	return call(ctx, c, api.RouteAttachDisk, q)
 }
 
 // Detach does nothing, because only the controller releases volumes.
@@ -184,10 +184,10 @@ func (c *connection) ended(ctx context.Context, volume string, grant uint64) (bo
 
 // accessTo returns this node's access to a volume, or nil if a quorum confirms that grant has ended.
 func (c *connection) accessTo(ctx context.Context, volume string, grant uint64) (*api.DiskAccess, error) {
-	var disks api.List[api.Disk]
 	// Any other denial proves nothing. A host whose key was replaced keeps its disks, and release 0.3.0
 	// also denies without a quorum.
-	if err := c.request(ctx, http.MethodGet, nil, &disks); err != nil && !api.AsError(err).NoDisks {
+	disks, err := call(ctx, c, api.RouteListDisks, api.None{})
+	if err != nil && !api.AsError(err).NoDisks {
 		return nil, err
 	}
 	for _, d := range disks.Items {
