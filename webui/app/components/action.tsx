@@ -9,26 +9,21 @@ import {
   initialValues,
   type Outcome,
   perform,
-  type Values,
   validate,
   visibleFields,
 } from "../actions/action";
-import { remedyFor } from "../actions/advice";
-import type * as api from "../api.gen";
-import { type APIError, get, send, toAPIError } from "../data/client";
+import { type APIError, send, toAPIError } from "../data/client";
 import { useBlocked } from "../data/session";
 import { sentence } from "../format";
-import { Store, useStore } from "../store";
+import { useStore } from "../store";
 import { Command } from "./command";
 import { Dialog, Menu } from "./dialog";
 import { FieldInput } from "./field";
 import { Icon, type IconName } from "./icon";
 import { Notice } from "./layout";
+import { type Done, type Opened, openAction, opened, openOutcome } from "./opened";
 import { ErrorNotice } from "./result";
 import { toast } from "./toast";
-
-/** Done is called after an action has succeeded. */
-export type Done = (outcome: Outcome, values: Values) => void;
 
 /** OutcomeView shows the result of an action, with the texts that the user must copy. */
 export function OutcomeView({ outcome }: { outcome: Outcome }) {
@@ -159,36 +154,13 @@ export function ActionForm({ action, onDone, onCancel }: { action: Action; onDon
   );
 }
 
-interface Opened {
-  id: number;
-  action: Action;
-  onDone?: Done;
-  outcome?: Outcome;
-}
-
-// The dialog belongs to the shell, so it stays open when a live update removes the row that opened it.
-const opened = new Store<Opened[]>([]);
-let lastID = 0;
-
-/** openAction opens the dialog of an action. */
-export function openAction(action: Action, onDone?: Done): void {
-  opened.set([...opened.value, { id: ++lastID, action, onDone }]);
-}
-
-/** openInstead opens the dialog of an action in place of the open form that it repeats with other arguments. */
-function openInstead(action: Action): void {
-  opened.set(opened.value.filter((other) => other.outcome || other.action.title !== action.title));
-  openAction(action);
-}
-
 function ActionDialog({ entry }: { entry: Opened }) {
   const { action, outcome } = entry;
   const close = () => opened.set(opened.value.filter((other) => other !== entry));
   const done: Done = (result, values) => {
     close();
     // An output can be a secret that is shown only once, so it opens a dialog even if this one was closed.
-    if (result.outputs?.length || result.warning || result.failures)
-      opened.set([...opened.value, { id: ++lastID, action, outcome: result }]);
+    if (result.outputs?.length || result.warning || result.failures) openOutcome(action, result);
     else toast(sentence(result.message));
     entry.onDone?.(result, values);
   };
@@ -243,28 +215,6 @@ export function ActionButton({ action, disabled, primary, small, icon, onDone, c
     >
       {icon && <Icon name={icon} />}
       {children ?? action.label}
-    </button>
-  );
-}
-
-/**
- * AdviceButton opens the form for an action that the server suggests. It is absent if there is no such
- * form. A last resort is never highlighted, even with primary.
- */
-export function AdviceButton({ advice, primary }: { advice: api.Action | undefined; primary?: boolean }) {
-  const remedy = remedyFor(advice);
-  if (!remedy) return null;
-  const open = () =>
-    import("../parts/pages")
-      .then((act) => remedy.build({ act, get }))
-      .then(openInstead, (error) => toast(`The form cannot be opened. ${sentence(toAPIError(error).message)}`, "bad"));
-  return (
-    <button
-      type="button"
-      class={primary && !advice?.last_resort ? "button small primary" : "button small"}
-      onClick={open}
-    >
-      {remedy.label}
     </button>
   );
 }

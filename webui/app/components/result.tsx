@@ -7,7 +7,7 @@ import { outage } from "../data/stream";
 import type { Result } from "../data/topic";
 import { dateTime, sentence } from "../format";
 import { useStore } from "../store";
-import { AdviceButton } from "./action";
+import { AdviceButton } from "./advice";
 import { Command } from "./command";
 import { LastResort, Notice } from "./layout";
 

@@ -2,8 +2,9 @@
 
 import * as act from "../actions";
 import type { Filesystem, FilesystemHost, JournalReplay, Lockspace, ManagedFilesystem } from "../api.gen";
-import { ActionButton, ActionMenu, type Done } from "../components/action";
+import { ActionButton, ActionMenu } from "../components/action";
 import { Card, Empty, Facts, Notice, Page } from "../components/layout";
+import type { Done } from "../components/opened";
 import { Loaded, NextAction, NextStep } from "../components/result";
 import { Badge, None, Time, type Tone } from "../components/status";
 import { type Column, Table } from "../components/table";

@@ -3,7 +3,8 @@
 import { actionsOf, remedyFor } from "../actions/advice";
 import { acknowledgeProblem, unacknowledgeProblem } from "../actions/problems";
 import type { Problem } from "../api.gen";
-import { ActionButton, AdviceButton } from "../components/action";
+import { ActionButton } from "../components/action";
+import { AdviceButton } from "../components/advice";
 import { Command } from "../components/command";
 import { Icon } from "../components/icon";
 import { Card, Empty, Facts, LastResort, Page } from "../components/layout";

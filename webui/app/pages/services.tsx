@@ -3,9 +3,10 @@
 import { useState } from "preact/hooks";
 import * as act from "../actions";
 import type { Node, Service, ServiceLock, ServicePlan, ServiceResource } from "../api.gen";
-import { ActionButton, ActionMenu, type Done, type MenuEntry } from "../components/action";
+import { ActionButton, ActionMenu, type MenuEntry } from "../components/action";
 import { Command } from "../components/command";
 import { Card, Empty, Facts, LastResort, Notice, Page } from "../components/layout";
+import type { Done } from "../components/opened";
 import { Loaded, NextStep } from "../components/result";
 import { Badge, None, Tags, Time, type Tone } from "../components/status";
 import { type Column, ListTable, Table } from "../components/table";

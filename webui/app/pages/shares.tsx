@@ -2,8 +2,9 @@
 
 import * as act from "../actions";
 import type { Share, ShareExport, ShareGroup, ShareUser } from "../api.gen";
-import { ActionButton, ActionMenu, type Done } from "../components/action";
+import { ActionButton, ActionMenu } from "../components/action";
 import { Card, Empty, Facts, Notice, Page } from "../components/layout";
+import type { Done } from "../components/opened";
 import { Loaded } from "../components/result";
 import { Badge, None, type Tone, Unknown } from "../components/status";
 import { type Column, Table } from "../components/table";

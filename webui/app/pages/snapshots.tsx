@@ -2,8 +2,9 @@
 
 import * as act from "../actions";
 import type { Snapshot, SnapshotRollbackPlan, SnapshotUsage, Volume, VolumeRollback } from "../api.gen";
-import { ActionButton, ActionMenu, type Done, type MenuEntry } from "../components/action";
+import { ActionButton, ActionMenu, type MenuEntry } from "../components/action";
 import { Card, Empty, Facts, Notice, Page } from "../components/layout";
+import type { Done } from "../components/opened";
 import { Loaded, NextAction } from "../components/result";
 import { Badge, None, Tags, Time, Unknown } from "../components/status";
 import { type Column, ListTable } from "../components/table";

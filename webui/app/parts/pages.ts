@@ -1,7 +1,7 @@
 // The part with the pages and the forms that the first screen does not need.
 
 // This import keeps all code of the first screen in one file. See tools/ui/build.
-import "../main";
+import "first-screen";
 
 export * from "../actions";
 export { BackupsPage } from "../pages/backups";

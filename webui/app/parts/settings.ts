@@ -1,6 +1,6 @@
 // The part with the settings pages.
 
 // This import keeps all code of the first screen in one file. See tools/ui/build.
-import "../main";
+import "first-screen";
 
 export { SettingsPage } from "../pages/settings";
