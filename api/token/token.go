@@ -90,7 +90,7 @@ func (c *Client) answered(ctx context.Context, skipped bool) {
 	defer c.updating.Unlock()
 	ctx, cancel := context.WithTimeout(ctx, updateTimeout)
 	defer cancel()
-	self, err := api.Get[api.Self](ctx, c.Client, api.PathSelf)
+	self, err := api.Call(ctx, c.Client, api.RouteGetSelf, api.None{})
 	if err != nil || len(self.Addresses) == 0 {
 		return
 	}

@@ -108,7 +108,7 @@ func (f *forwarder) post(ctx context.Context, body []ipc.Request) ([]ipc.Reply, 
 		case <-ctx.Done():
 		}
 	}()
-	return api.Post[[]ipc.Reply](ctx, f.m.client(p), pathWorkerRequest, body)
+	return api.Call(ctx, f.m.client(p), routeWorkerRequest, body)
 }
 
 var routeWorkerRequest = httpapi.NodeRoute[[]ipc.Request, []ipc.Reply]("POST", pathWorkerRequest, api.ForItself)

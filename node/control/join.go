@@ -172,8 +172,8 @@ func (d *Daemon) join(ctx context.Context, _ api.Principal, q api.Join) (api.Don
 	if err != nil {
 		return api.Done{}, err
 	}
-	var rep join.Reply
-	if err := j.post(ctx, join.PathJoin, req, &rep); err != nil { // a repeated request has the same ID, so it is the same join
+	rep, err := callMember(ctx, j, join.RouteJoin, req) // a repeated request has the same ID, so it is the same join
+	if err != nil {
 		return api.Done{}, err
 	}
 	caPEM := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: j.ca.Load().Raw})

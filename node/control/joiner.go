@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"net"
-	"net/http"
 	"slices"
 	"sync/atomic"
 	"syscall"
@@ -48,12 +47,12 @@ func (d *Daemon) newJoiner(token pki.Token, address string) *joiner {
 	return j
 }
 
-// post sends a request to the member, and repeats it while the cluster is busy or has no leader.
-func (j *joiner) post(ctx context.Context, path string, in, out any) error {
+// callMember sends a request to the member, and repeats it while the cluster is busy or has no leader.
+func callMember[Q, R any](ctx context.Context, j *joiner, route api.Endpoint[Q, R], q Q) (R, error) {
 	for broken := 0; ; {
-		err := j.client.Do(ctx, http.MethodPost, path, in, out)
+		response, err := api.Call(ctx, j.client, route, q)
 		if err == nil {
-			return nil
+			return response, nil
 		}
 		again := join.Retryable(err)
 		if j.ca.Load() != nil && api.AsError(err).Code == api.CodeUnreachable { // a member was reached, but is overloaded
@@ -61,7 +60,7 @@ func (j *joiner) post(ctx context.Context, path string, in, out any) error {
 			again = broken < 5
 		}
 		if !again || j.d.clock.Sleep(ctx, 300*time.Millisecond) != nil {
-			return err
+			return response, err
 		}
 	}
 }
@@ -73,8 +72,7 @@ func (j *joiner) chooseAddress(ctx context.Context, req *join.Request) (host, wa
 	if err != nil {
 		return "", "", err
 	}
-	var cluster join.CheckReply
-	err = j.post(ctx, join.PathCheck, join.Check{Join: *req}, &cluster)
+	cluster, err := callMember(ctx, j, join.RouteCheck, join.Check{Join: *req})
 	canProbe := err == nil
 	switch {
 	case canProbe:
@@ -99,8 +97,8 @@ func (j *joiner) chooseAddress(ctx context.Context, req *join.Request) (host, wa
 	if err != nil || !canProbe {
 		return host, warning, err
 	}
-	var probed join.CheckReply
-	if err := j.post(ctx, join.PathCheck, join.Check{Join: *req, Probe: true, Alt: j.d.cfg.Listen.AdvertiseAlt}, &probed); err != nil {
+	probed, err := callMember(ctx, j, join.RouteCheck, join.Check{Join: *req, Probe: true, Alt: j.d.cfg.Listen.AdvertiseAlt})
+	if err != nil {
 		return "", "", err
 	}
 	if probed.Unreached != "" {

@@ -358,7 +358,7 @@ func (m *member) readIndex(ctx context.Context) (uint64, error) {
 	if p.API == "" {
 		return 0, errors.New("no leader is known")
 	}
-	r, err := api.Get[readIndexReply](ctx, m.client(p), pathReadIndex)
+	r, err := api.Call(ctx, m.client(p), routeReadIndex, api.None{})
 	return r.Index, err
 }
 

@@ -137,7 +137,7 @@ func (m *member) awaitDeferredStops(progress func()) {
 		node := needsVote(all, m.raft.Configuration().Voters(), m.identity().Node, func(r *members.Record) bool {
 			ctx, cancel := context.WithTimeout(ctx, time.Second)
 			defer cancel()
-			_, err := api.Get[readIndexReply](ctx, m.client(peer{Name: r.Name, API: r.Addresses.API}), pathReadIndex)
+			_, err := api.Call(ctx, m.client(peer{Name: r.Name, API: r.Addresses.API}), routeReadIndex, api.None{})
 			return err != nil && api.AsError(err).Code == api.CodeUnreachable
 		})
 		if node == "" {

@@ -29,7 +29,7 @@ func (m *member) reportWorkerState(ctx context.Context) {
 		}
 		if due {
 			began := m.d.clock.Now()
-			err := m.base.ToLeader(ctx, pathWorker, q, func() error { _, err := m.setWorker(ctx, q); return err })
+			err := m.base.ToLeader(ctx, routeWorker.With(q), func() error { _, err := m.setWorker(ctx, q); return err })
 			if err == nil {
 				m.log.Info("reported the state of the storage worker to the leader",
 					zap.String("incarnation", q.Worker), zap.Duration("took", m.d.clock.Now().Sub(began)))

@@ -34,6 +34,7 @@ var styleRules = map[string]styleRule{
 	"socket": {listensOnUnixSocket, regexp.MustCompile(notProduct + `|^internal/sockname/`).MatchString,
 		"this listens on a Unix socket by hand; use sockname.Listen or sockname.Replace"},
 	"poll": {polls, mayPoll, "this function polls for a condition by hand; use testwait.Until"},
+	"path": {namesPath, mayNamePaths, "this client names a path of the API; pass the route's declaration to api.Call"},
 }
 
 // mentions reports whether e contains an expression that is written like part.
@@ -182,6 +183,11 @@ func TestStyleRules(t *testing.T) {
 		`wait = 12*wait + 2*waiting`:                   "",
 		`net.Listen("unix", path)`:                     "socket",
 		`new(net.ListenConfig).Listen(ctx, "unix", p)`: "socket",
+		`c.Do(ctx, "GET", "/v1/volumes", nil, &l)`:     "path",
+		`p := api.PathVolumes + "/" + name`:            "path",
+		`api.Get[reply](ctx, c, pathKill)`:             "path",
+		`api.Call(ctx, c, api.RouteGetStatus, q)`:      "",
+		`NodeRoute[Q, R]("GET", "/v1/cluster/x", w)`:   "",
 		`net.Listen("tcp", address)`:                   "",
 		`net.Dial("unix", path)`:                       "",
 	} {

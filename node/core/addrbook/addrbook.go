@@ -297,7 +297,7 @@ func (wh *Book) nodeAddress(ctx context.Context, _ api.Principal, req api.Named[
 
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
-	others, err := api.Post[[]localnode.Peer](ctx, wh.Client(at), PathWhere, wh.allAddresses())
+	others, err := api.Call(ctx, wh.Client(at), routeWhere, wh.allAddresses())
 	if err != nil {
 		e := api.AsError(err)
 		if e.Code == api.CodeUnreachable || e.Code == api.CodeTimeout || e.Code == api.CodeDenied {

@@ -136,7 +136,7 @@ func (kr *Ring) requestCertificate(ctx context.Context, by *x509.Certificate) er
 			continue
 		}
 		cctx, cancel := context.WithTimeout(ctx, 5*time.Second)
-		got, err := api.Post[certified](cctx, kr.Client(p), PathCertificate, struct{}{})
+		got, err := api.Call(cctx, kr.Client(p), routeCertificate, api.None{})
 		cancel()
 		if err == nil {
 			err = kr.installSigned(got, by)

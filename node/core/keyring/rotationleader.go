@@ -134,8 +134,8 @@ func (kr *Ring) send(ctx context.Context, s identity.Set, r members.Record) erro
 	}
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()
-	_, err := api.Post[api.Done](ctx, kr.Client(localnode.PeerOf(r.Name, r.Addresses)),
-		pathNewKeys, s)
+	_, err := api.Call(ctx, kr.Client(localnode.PeerOf(r.Name, r.Addresses)),
+		routeNewKeys, s)
 	return err
 }
 

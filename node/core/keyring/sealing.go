@@ -98,7 +98,7 @@ func (kr *Ring) SealingKey(ctx context.Context, want string) (seal.Key, error) {
 		if p.API == "" {
 			continue
 		}
-		rep, err := api.Post[sealingKeyReply](ctx, kr.Client(p), pathSealingKey, sealingKeyRequest{want})
+		rep, err := api.Call(ctx, kr.Client(p), routeSealingKey, sealingKeyRequest{want})
 		if err == nil && rep.Key.ID() != want {
 			err = errors.New("the node sent a different key")
 		}

@@ -167,8 +167,7 @@ func (kr *Ring) requestServerCertificate(ctx context.Context, hosts []string) er
 			continue
 		}
 		cctx, cancel := context.WithTimeout(ctx, 5*time.Second)
-		got, err := api.Post[serverCertificateReply](cctx, kr.Client(p), pathServerCertificate,
-			serverCertificateRequest{Addresses: hosts})
+		got, err := api.Call(cctx, kr.Client(p), routeServerCertificate, serverCertificateRequest{Addresses: hosts})
 		cancel()
 		missed := kr.missingServerHosts(hosts)
 		if err == nil {

@@ -162,8 +162,8 @@ func (b *Base) LongestLease() time.Duration {
 	return lease
 }
 
-// ToLeader posts body to the leader, or calls here if this node is the leader.
-func (b *Base) ToLeader(ctx context.Context, path string, body any, here func() error) error {
+// ToLeader sends a request to the leader, or calls here if this node is the leader.
+func (b *Base) ToLeader(ctx context.Context, request api.Request[api.Done], here func() error) error {
 	p, us := b.Leader()
 	if us {
 		return here()
@@ -173,7 +173,7 @@ func (b *Base) ToLeader(ctx context.Context, path string, body any, here func() 
 	}
 	ctx, cancel := context.WithTimeout(ctx, b.Config.Times().TTL)
 	defer cancel()
-	_, err := api.Post[api.Done](ctx, b.Client(p), path, body)
+	_, err := request.Send(ctx, b.Client(p))
 	return err
 }
 

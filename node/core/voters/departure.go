@@ -13,13 +13,14 @@ import (
 	"github.com/blockhouse-san/blockhouse/fence/race"
 	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/raftlog"
+	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
 )
 
 // This file keeps the quorum when a running voter is about to stop, leave, be removed or be fenced
 // (SAFETY §6.25).
 
-// PathResign is the internal route on which a voter gives up its vote.
-const PathResign = "/v1/cluster/resign"
+// RouteResign is the internal route on which a voter gives up its vote.
+var RouteResign = httpapi.NodeRoute[api.None, api.Done]("POST", "/v1/cluster/resign", api.ForItself)
 
 // settleTime is how long a departure is retried. Leadership has often only just been transferred, and the
 // new leader has yet to receive responses from the voters and the arbiter.
@@ -121,7 +122,7 @@ func (vo *Votes) Resign(ctx context.Context) error {
 	return vo.retryWhileSettling(ctx, func() error {
 		switch {
 		case vo.HasActivePeer():
-			return vo.ToLeader(ctx, PathResign, struct{}{}, func() error { return errors.New("this node is still the leader") })
+			return vo.ToLeader(ctx, RouteResign.With(api.None{}), func() error { return errors.New("this node is still the leader") })
 		case vo.Raft.IsLeader():
 			return vo.Demote(ctx, pair[1-i], "the node is not a member, and the other voter is stopping")
 		}

@@ -159,7 +159,7 @@ func (a *Access) sendAudit(ctx context.Context, batch []queued) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, a.Config.Times().TTL)
 	defer cancel()
-	return a.ToLeader(ctx, pathAuditAppend, cmd, func() error {
+	return a.ToLeader(ctx, routeAuditAppend.With(cmd), func() error {
 		_, err := a.Apply(ctx, cmd)
 		return err
 	})

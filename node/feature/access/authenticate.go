@@ -213,7 +213,7 @@ func (a *Access) reportFirstUse(ctx context.Context, c httpapi.Certificate) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()
-	if err := a.ToLeader(ctx, pathFirstUse, c, func() error { return a.recordFirstUse(ctx, c) }); err != nil {
+	if err := a.ToLeader(ctx, routeFirstUse.With(c), func() error { return a.recordFirstUse(ctx, c) }); err != nil {
 		a.Log.Info("cannot record the first use of an older credential; retrying on a later request",
 			zap.String("name", c.Name), zap.Error(err))
 	}

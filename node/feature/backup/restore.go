@@ -207,7 +207,7 @@ func (re *Restorer) refuseReplaced(ctx context.Context, s *backupFile, k *keySet
 	// Use a very high incarnation, because the peer's record of this node may be newer than the
 	// file.
 	c.SetHeader(httpapi.Incarnation, fmt.Sprint(uint64(1)<<62))
-	if _, err := api.Get[api.Quorum](ctx, c, api.PathQuorum); err == nil || api.AsError(err).Code != api.CodeDenied {
+	if _, err := api.Call(ctx, c, api.RouteGetQuorum, api.None{}); err == nil || api.AsError(err).Code != api.CodeDenied {
 		return nil
 	}
 	return api.Errorf(api.CodeExists, joinAgain(a.ID.Name, s.me.Name),

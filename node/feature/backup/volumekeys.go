@@ -34,7 +34,7 @@ func (b *Backups) importVolumeKeys(ctx context.Context, _ api.Principal, q api.V
 	case us:
 		return b.addMasterKeys(ctx, found)
 	case leader.API != "":
-		return api.Post[api.Done](ctx, b.Client(leader), pathMasterKeys, found)
+		return api.Call(ctx, b.Client(leader), routeMasterKeys, found)
 	}
 	return api.Done{}, api.Errorf(api.CodeNoQuorum, "clusteradm status", "import the master keys: the cluster has no leader")
 }

@@ -147,7 +147,7 @@ func (cl *Claims) send(ctx context.Context, c change) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, releaseWait+cl.Config.Times().TTL)
 	defer cancel()
-	_, err := api.Post[api.Done](ctx, cl.Client(p), pathChange, c)
+	_, err := api.Call(ctx, cl.Client(p), routeChange, c)
 	return err
 }
 

@@ -38,7 +38,7 @@ var routeForHost = httpapi.NodeRoute[request, any]("POST", "/v1/cluster/host-dis
 func (d *disks) routes(mux *httpapi.Router) {
 	httpapi.Dispatch(mux, api.RouteListDisks, placeList, d.list)
 	httpapi.Dispatch(mux, api.RouteAttachDisk, func(_ context.Context, who api.Principal, q api.DiskAttach) (httpapi.Placement, error) {
-		return httpapi.AsChange.Posting(api.PathDisks, q), (&request{Attach: q}).validate(who)
+		return httpapi.AsChange.Posting(api.RouteAttachDisk.Path, q), (&request{Attach: q}).validate(who)
 	}, d.attachDisk)
 	httpapi.Dispatch(mux, api.RouteDetachDisk, func(_ context.Context, who api.Principal, q api.DiskDetach) (httpapi.Placement, error) {
 		return httpapi.AsChange, (&request{Host: q.Host, Detach: q.Volume, Process: q.Process}).validate(who)

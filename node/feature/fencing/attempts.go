@@ -118,7 +118,7 @@ func (f *Fencer) attempt(ctx context.Context, a fencing.Attempt) {
 	log.Info("fence attempt finished", zap.String("outcome", string(end.Outcome)), zap.String("output", end.Output))
 	// Keep trying to report the result for as long as the leader waits for it.
 	for f.Clock.Now() < seen.Add(a.Deadline.Sub(a.Started)) && ctx.Err() == nil {
-		if err = f.ToLeader(ctx, PathEnd, end, func() error { _, err := f.Apply(ctx, end); return err }); err == nil {
+		if err = f.ToLeader(ctx, routeEnd.With(end), func() error { _, err := f.Apply(ctx, end); return err }); err == nil {
 			return
 		}
 		log.Debug("cannot record the result of a fence attempt yet", zap.Error(err))

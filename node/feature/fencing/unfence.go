@@ -70,8 +70,8 @@ func (fe *Fences) unfenceNode(ctx context.Context, _ api.Principal, q api.Unfenc
 	if q.Node == me {
 		did, err = fe.unfenceReply(ctx)
 	} else {
-		did, err = api.Post[api.FenceTested](ctx,
-			fe.Client(localnode.Peer{Name: rec.Name, API: rec.Addresses.API}), pathUnfence, api.Unfence{})
+		did, err = api.Call(ctx,
+			fe.Client(localnode.Peer{Name: rec.Name, API: rec.Addresses.API}), routeUnfence, api.None{})
 	}
 	if err != nil {
 		return api.FenceTested{}, err

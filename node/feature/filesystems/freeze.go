@@ -128,7 +128,7 @@ func (f *filesystems) freezeOn(ctx context.Context, node, step string, q freezeR
 	if node == f.Self().Node {
 		err = f.freezeHere(ctx, q)
 	} else if peer, err = f.Peer(node); err == nil {
-		_, err = api.Post[api.Done](ctx, f.Client(peer), pathFreeze, q)
+		_, err = api.Call(ctx, f.Client(peer), routeFreeze, q)
 	}
 	if err != nil {
 		e := api.AsError(err)

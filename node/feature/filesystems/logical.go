@@ -132,7 +132,7 @@ func (f *filesystems) extendLogical(ctx context.Context, name string, r *record,
 	if err != nil {
 		return 0, err
 	}
-	grown, err := api.Post[extendRequest](ctx, f.Client(peer), pathExtend, q)
+	grown, err := api.Call(ctx, f.Client(peer), routeExtend, q)
 	if errors.Is(err, context.DeadlineExceeded) {
 		err = api.Errorf(api.CodeTimeout, "repeat the command", "%s has not grown logical volume %s in time", hosts[i], q.Volume)
 	}

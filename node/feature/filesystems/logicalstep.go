@@ -225,7 +225,7 @@ func (s *logicalStep) resize(ctx context.Context, res *stepResult) error {
 // extend grows the filesystem and adds journals. The leader has checked the devices of the filesystem's hosts,
 // but any other host can activate and mount a logical volume too.
 func (s *logicalStep) extend(ctx context.Context) error {
-	all, err := api.Get[api.List[api.Filesystem]](ctx, s.client, api.PathFilesystems)
+	all, err := api.Call(ctx, s.client, api.RouteListFilesystems, api.None{})
 	if err != nil {
 		return err
 	}

@@ -70,7 +70,7 @@ func (f *filesystems) awaitOtherHosts(ctx context.Context) {
 		peers := slices.DeleteFunc(slices.Clone(f.Peers()), func(p localnode.Peer) bool { return !c.active(p.Name) })
 		query, stop := context.WithTimeout(ctx, shutdownQuery)
 		states := localnode.AskAll(peers, func(p localnode.Peer) (shutdownState, error) {
-			return api.Get[shutdownState](query, f.Client(p), pathShutdown)
+			return api.Call(query, f.Client(p), routeShutdown, api.None{})
 		})
 		stop()
 		if !slices.Contains(slices.Collect(maps.Values(states)), shutdownState{Unmounting: true}) ||

@@ -164,7 +164,7 @@ func (f *filesystems) checkOn(ctx context.Context, node string, q checkRequest) 
 	if err != nil {
 		return checkResult{}, err
 	}
-	return api.Post[checkResult](ctx, f.Client(peer), pathCheck, q)
+	return api.Call(ctx, f.Client(peer), routeCheck, q)
 }
 
 // checkPrerequisites returns one error that names everything that is missing on each of the nodes.

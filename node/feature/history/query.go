@@ -4,10 +4,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/hex"
-	"maps"
-	"net/url"
 	"slices"
-	"strconv"
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
@@ -25,7 +22,7 @@ const (
 	maxGapFillers = 4
 	// maxFailovers is the length limit of api.History.Failovers.
 	maxFailovers = 200
-	// maxSelected is the number of volumes that a query to api.PathRates may name.
+	// maxSelected is the number of volumes that a query to api.RouteListRates may name.
 	maxSelected = 500
 )
 
@@ -37,30 +34,27 @@ var (
 
 func (h *history) getHistory(ctx context.Context, who api.Principal, q api.HistoryQuery) (api.History, error) {
 	if !h.Config.Roles.Storage {
-		selection := url.Values{"volume": {q.Volume}, "node": {q.Node}, "range": {string(q.Range)}}
-		maps.DeleteFunc(selection, func(_ string, values []string) bool { return values[0] == "" })
-		return passOn[api.History](ctx, h, pathHistory+"?"+selection.Encode())
+		return passOn(ctx, h, routeHistory.With(q))
 	}
 	return h.getLocalHistory(ctx, who, q)
 }
 
 func (h *history) getRates(ctx context.Context, who api.Principal, q api.RatesQuery) (api.List[api.VolumeRates], error) {
 	if !h.Config.Roles.Storage {
-		selection := url.Values{"volume": q.Volumes} // this node filters and sorts the list
-		return passOn[api.List[api.VolumeRates]](ctx, h, pathRates+"?"+selection.Encode())
+		return passOn(ctx, h, routeRates.With(q)) // this node filters and sorts the list
 	}
 	return h.getLocalRates(ctx, who, q)
 }
 
-// passOn returns the response of the first storage node that handles a request for path.
-func passOn[T any](ctx context.Context, h *history, path string) (none T, _ error) {
+// passOn returns the response of the first storage node that handles the request.
+func passOn[T any](ctx context.Context, h *history, request api.Request[T]) (none T, _ error) {
 	state, err := h.queryState()
 	if err != nil {
 		return none, err
 	}
 	responsive, failed := h.otherRecorders(&state)
 	for _, p := range append(responsive, failed...) {
-		out, err := ask[T](ctx, h, p, path, 3*cellsTimeout)
+		out, err := ask[T](ctx, h, p, request, 3*cellsTimeout)
 		if err == nil || concernsRequest(err) {
 			return out, err
 		}
@@ -200,9 +194,9 @@ func (h *history) clusterCells(ctx context.Context, state *clusterState, id seri
 		return cells, nil
 	}
 	peers, _ := h.otherRecorders(state)
-	query := url.Values{"series": {hex.EncodeToString(id[:])}, "range": {string(t.name)}, "last": {strconv.FormatInt(last, 10)}}
+	request := routeCells.With(cellsQuery{Series: hex.EncodeToString(id[:]), Range: string(t.name), Last: last})
 	others := localnode.AskAll(peers[:min(len(peers), maxGapFillers)], func(p localnode.Peer) (storedCells, error) {
-		return ask[storedCells](ctx, h, p, pathCells+"?"+query.Encode(), cellsTimeout)
+		return ask[storedCells](ctx, h, p, request, cellsTimeout)
 	})
 	for _, p := range peers { // in a fixed order, so that a chart does not change when it is reloaded
 		if b := others[p.Name].Cells; len(b) == len(cells)*cellSize {

@@ -62,11 +62,11 @@ func (h *history) recordStep(ctx context.Context, state *clusterState, s *sample
 		if p.Name == h.Self().Node {
 			return h.localCounters(ctx)
 		}
-		path := pathCounters
+		var q countersQuery
 		if _, ok := s.previous[p.Name]; !ok { // either node may have missed failovers
-			path += "?failovers=all"
+			q.Failovers = "all"
 		}
-		return ask[nodeCounters](ctx, h, p, path, countersTimeout)
+		return ask[nodeCounters](ctx, h, p, routeCounters.With(q), countersTimeout)
 	})
 	if ctx.Err() != nil {
 		return nil
@@ -113,10 +113,12 @@ func addressOf(r *members.Record, peers []localnode.Peer) localnode.Peer {
 }
 
 // ask sends a request to another node, and remembers whether that node has responded.
-func ask[T any](ctx context.Context, h *history, p localnode.Peer, path string, timeout time.Duration) (T, error) {
+// It decodes the response as a T, because R is api.RawBody for the counters.
+func ask[T, R any](ctx context.Context, h *history, p localnode.Peer, request api.Request[R], timeout time.Duration) (T, error) {
 	limited, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	out, err := api.Get[T](limited, h.Client(p), path)
+	var out T
+	err := request.SendInto(limited, h.Client(p), &out)
 	h.failedMu.Lock()
 	defer h.failedMu.Unlock()
 	switch {

@@ -186,7 +186,7 @@ func (s *server) onLeader(ctx context.Context, m *wire.Message, from, to netip.A
 	if p.API == "" {
 		return nil, "", errors.New("no leader is known")
 	}
-	r, err := api.Post[callResult](ctx, s.Client(p), pathCall, call{Message: m.Append(nil), From: from, To: to})
+	r, err := api.Call(ctx, s.Client(p), routeCall, call{Message: m.Append(nil), From: from, To: to})
 	if err != nil {
 		return nil, "", err
 	}

@@ -33,7 +33,7 @@ type admission struct {
 	// ProofError explains why there is no proof.
 	ProofError string `json:"proof_error,omitempty"`
 
-	epoch  uint64       // cluster epoch of the proof; see epochParam
+	epoch  uint64       // cluster epoch of the proof; see admissionRequest
 	caller pki.Identity // from the certificate; zero for the leader's own request
 }
 
@@ -64,7 +64,8 @@ type admitted struct {
 // history distinguish a node that was stopped cleanly from one that flaps.
 const plannedCheck = "unplanned stop"
 
-// admissionRequest is an admission with the epoch of its proof. See epochParam.
+// admissionRequest is an admission with the epoch of its proof. The epoch is not a field of the
+// body, because older leaders reject unknown fields.
 type admissionRequest struct {
 	Epoch uint64 `query:"epoch"`
 	Body  admission

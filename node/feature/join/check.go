@@ -50,8 +50,8 @@ type CheckReply struct {
 // ProbeAnswer returns the text that distinguishes the sender of q from another machine with the same address.
 func ProbeAnswer(q *Request) string { return members.RequestOf(q.Request, "probe") }
 
-// routeCheck is authenticated by the join token in the request.
-var routeCheck = func() api.Endpoint[Check, CheckReply] {
+// RouteCheck is authenticated by the join token in the request.
+var RouteCheck = func() api.Endpoint[Check, CheckReply] {
 	route := httpapi.NodeRoute[Check, CheckReply]("POST", PathCheck, api.ForAnyone)
 	route.Format, route.Feature = clusterformat.JoinCheck, "testing the address of a new node"
 	return route

@@ -74,19 +74,19 @@ func (s DeferredStop) Run(ctx context.Context, cfg config.Config) error {
 		return inspect(cfg, s.Stopping.Node, s.Stopping.Incarnation, s.Stopping.BootID, s.Targets)
 	}
 	evict := func() (stopReply, error) {
-		in, err := postToAny[stopReply](ctx, nodes, pathStopping, s.Stopping)
+		in, err := postToAny(ctx, nodes, routeStopping.With(s.Stopping))
 		if err != nil && isObsolete(api.AsError(err)) {
 			err = fmt.Errorf("%w: %w", ErrStopObsolete, api.AsError(err))
 		}
 		return in, err
 	}
 	return stopCleanly(look, evict,
-		func(path string, q admission) (api.Done, error) { return postToAny[api.Done](ctx, nodes, path, q) })
+		func(q admissionRequest) (api.Done, error) { return postToAny(ctx, nodes, routeStopped.With(q)) })
 }
 
-// postToAny posts body to all nodes at once, because the leader is unknown and some nodes may be
+// postToAny sends a request to all nodes at once, because the leader is unknown and some nodes may be
 // down. It returns the first success, or the errors when all have refused or ctx has ended.
-func postToAny[T any](ctx context.Context, nodes []*api.Client, path string, body any) (out T, err error) {
+func postToAny[T any](ctx context.Context, nodes []*api.Client, request api.Request[T]) (out T, err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	type answer struct {
@@ -98,7 +98,7 @@ func postToAny[T any](ctx context.Context, nodes []*api.Client, path string, bod
 		go func() {
 			backoff := retry.Backoff{First: 50 * time.Millisecond, Max: 400 * time.Millisecond}
 			for {
-				out, err := api.Post[T](ctx, c, path, body)
+				out, err := request.Send(ctx, c)
 				if err == nil || ctx.Err() != nil || !Retryable(err) && api.AsError(err).Code != api.CodeUnreachable {
 					answers <- answer{out, err}
 					return

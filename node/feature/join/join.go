@@ -89,8 +89,8 @@ func checkWitnessToken(t *members.Token, roles members.Roles) error {
 		"token %s allows only the witness role, but the node requests the voter role without it", t.ID)
 }
 
-// routeJoin is authenticated by the join token in the request.
-var routeJoin = httpapi.NodeRoute[Request, Reply]("POST", PathJoin, api.ForAnyone)
+// RouteJoin is authenticated by the join token in the request.
+var RouteJoin = httpapi.NodeRoute[Request, Reply]("POST", PathJoin, api.ForAnyone)
 
 // clusterJoin handles the join request of a new node on the leader.
 func (jo *Joins) clusterJoin(ctx context.Context, _ api.Principal, q Request) (Reply, error) {

@@ -105,8 +105,8 @@ func (jo *Joins) routes(mux *httpapi.Router) {
 	httpapi.Change(mux, api.RouteCreateToken, jo.tokenCreate)
 	httpapi.Change(mux, api.RouteRevokeToken, jo.tokenRevoke)
 
-	httpapi.Dispatch(mux, routeCheck, jo.placeCheck, jo.check)
-	httpapi.Dispatch(mux, routeJoin, jo.exemptValidTokens, jo.clusterJoin)
+	httpapi.Dispatch(mux, RouteCheck, jo.placeCheck, jo.check)
+	httpapi.Dispatch(mux, RouteJoin, jo.exemptValidTokens, jo.clusterJoin)
 	httpapi.Change(mux, routeAdmit, jo.handleAdmit)
 	httpapi.Change(mux, routeLeaving, jo.Leaving)
 	httpapi.Change(mux, routeStopping, jo.handleStopping)

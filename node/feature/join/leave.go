@@ -93,7 +93,7 @@ func (jo *Joins) leave(ctx context.Context, _ api.Principal, q api.Leave) (api.D
 	for {
 		p, us := jo.Leader()
 		if p.API != "" && !us {
-			d, err := api.Post[api.Done](ctx, jo.Client(p), PathLeaving, leaveRequest{node, q.Force})
+			d, err := api.Call(ctx, jo.Client(p), routeLeaving, leaveRequest{node, q.Force})
 			if err == nil {
 				jo.member.EndMembership("this node has left the cluster")
 				return d, nil

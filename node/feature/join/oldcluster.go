@@ -3,7 +3,6 @@ package join
 import (
 	"context"
 	"fmt"
-	"net/http"
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
@@ -28,17 +27,17 @@ type formatStatus struct {
 // is too old for this version. A cluster tells its format only to members, so the check follows the join.
 // If no leader responds, the node learns the format from the Raft log instead.
 func RefuseOldCluster(ctx context.Context, address string, rep *Reply, files *pki.Files, now func() time.Time) error {
-	call := func(address, method, path string, in, out any) error {
+	call := func(address string, send func(context.Context, *api.Client, any) error, out any) error {
 		ctx, cancel := context.WithTimeout(ctx, formatQueryTime)
 		defer cancel()
 		c := api.DialTLS(address, files.ClientTLS(now, pki.Want{Role: pki.Node}))
 		defer c.Close()
 		c.SetHeader(httpapi.Incarnation, fmt.Sprint(rep.Incarnation))
 		c.SetHeader(httpapi.Life, fmt.Sprint(rep.Life))
-		return c.Do(ctx, method, path, in, out)
+		return send(ctx, c, out)
 	}
 	ask := func(p localnode.Peer) (s formatStatus, err error) {
-		err = call(p.API, http.MethodGet, api.PathStatus, nil, &s)
+		err = call(p.API, api.RouteGetStatus.With(api.None{}).SendInto, &s)
 		return s, err
 	}
 	if s, err := ask(localnode.Peer{API: address}); err == nil && s.Format.InForce >= clusterformat.Oldest {
@@ -51,7 +50,7 @@ func RefuseOldCluster(ctx context.Context, address string, rep *Reply, files *pk
 			continue
 		}
 		next := fmt.Sprintf("upgrade the cluster to format %d first, or join with the cluster's version", clusterformat.Oldest)
-		if err := call(p.API, http.MethodPost, PathLeaving, leaveRequest{Node: files.ID.Name}, nil); err != nil {
+		if err := call(p.API, routeLeaving.With(leaveRequest{Node: files.ID.Name}).SendInto, nil); err != nil {
 			next = advice.Run("node remove %s", files.ID.Name) + ", on a member; then " + next
 		}
 		return api.Errorf(api.CodeRefused, next, "cluster %s runs an older release with format %d, and this version needs format %d",

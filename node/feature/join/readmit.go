@@ -4,8 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net/url"
-	"strconv"
 	"time"
 
 	"go.uber.org/zap"
@@ -80,7 +78,7 @@ func (jo *Joins) askAdmission() error {
 		if w.API == "" {
 			continue
 		}
-		a, err := api.Post[admitted](ctx, jo.Client(w), jo.admitPathWithEpoch(), q)
+		a, err := jo.admitRequest(q).Send(ctx, jo.Client(w))
 		if err == nil {
 			return jo.adoptIncarnation(a)
 		}
@@ -203,23 +201,12 @@ func (a *admissions) notAdmitted(err error, now time.Time) bool {
 // filesystem, is evicted, and then its old proof arrives. A proof therefore carries the epoch of
 // the leader that refused the lease before the inspection.
 
-// epochParam is the query parameter that carries the epoch of a proof. It is not a field of the
-// body, because older leaders reject unknown fields.
-const epochParam = "epoch"
-
-// admitPathWithEpoch returns PathAdmit with the epoch of the last lease refusal, for a proof that
-// was made after that refusal.
-func (jo *Joins) admitPathWithEpoch() string {
+// admitRequest returns the request for the admission q with the epoch of the last lease refusal, for a
+// proof that was made after that refusal. The epoch is 0 after a refusal by an older release, or not by a leader.
+func (jo *Joins) admitRequest(q admission) api.Request[admitted] {
 	jo.mu.Lock()
 	defer jo.mu.Unlock()
-	if jo.mu.refusedIn == 0 {
-		return PathAdmit // refused by an older release, or not by a leader
-	}
-	return pathWithEpoch(PathAdmit, jo.mu.refusedIn)
-}
-
-func pathWithEpoch(path string, epoch uint64) string {
-	return path + "?" + url.Values{epochParam: {strconv.FormatUint(epoch, 10)}}.Encode()
+	return routeAdmit.With(admissionRequest{Epoch: jo.mu.refusedIn, Body: q})
 }
 
 // predates returns an explanation if a proof from epoch is older than the eviction of rec, and ""

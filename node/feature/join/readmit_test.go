@@ -25,7 +25,7 @@ func TestAProofOlderThanTheEvictionProvesNothing(t *testing.T) {
 		m.mu.refusedIn = c.refusedIn
 		m.Denied(lease.Denial{Code: lease.Admit, Epoch: 20})
 
-		r := httptest.NewRequest("POST", m.admitPathWithEpoch(), nil)
+		r := httptest.NewRequest("POST", m.admitRequest(admission{}).URL(), nil)
 		if r.URL.Path != PathAdmit {
 			t.Errorf("asked at %s", r.URL.Path)
 		}

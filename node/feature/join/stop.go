@@ -88,7 +88,7 @@ func (jo *Joins) Stop(ctx context.Context, endsQuorum bool) error {
 			if us {
 				in, err = jo.evictStopped(ctx, jo.stopping())
 			} else {
-				in, err = api.Post[stopReply](ctx, jo.Client(p), pathStopping, jo.stopping())
+				in, err = api.Call(ctx, jo.Client(p), routeStopping, jo.stopping())
 			}
 			return err
 		})
@@ -97,12 +97,12 @@ func (jo *Joins) Stop(ctx context.Context, endsQuorum bool) error {
 		}
 		return in, err
 	}
-	return stopCleanly(jo.inspectSelf, evict, func(path string, q admission) (done api.Done, err error) {
+	return stopCleanly(jo.inspectSelf, evict, func(q admissionRequest) (done api.Done, err error) {
 		return done, jo.withLeader(ctx, endsQuorum, func(p localnode.Peer, us bool) (err error) {
 			if us {
-				return jo.fenceStopped(ctx, q)
+				return jo.fenceStopped(ctx, q.Body)
 			}
-			_, err = api.Post[api.Done](ctx, jo.Client(p), path, q)
+			_, err = api.Call(ctx, jo.Client(p), routeStopped, q)
 			return err
 		})
 	})
@@ -118,7 +118,7 @@ func (jo *Joins) stopping() stopping {
 // stopCleanly performs the two steps of a stop. look inspects this machine, and the other functions
 // reach the leader.
 func stopCleanly(look func() admission, evict func() (stopReply, error),
-	prove func(path string, q admission) (api.Done, error)) error {
+	prove func(q admissionRequest) (api.Done, error)) error {
 	// A node that still has a mount or a session stays a member until its lease expires.
 	if q := look(); q.Proof.Clean() == "" {
 		return q.heldResourcesError()
@@ -132,7 +132,7 @@ func stopCleanly(look func() admission, evict func() (stopReply, error),
 		return q.heldResourcesError()
 	}
 	q.epoch = in.Epoch
-	_, err = prove(pathWithEpoch(pathStopped, in.Epoch), q)
+	_, err = prove(admissionRequest{Epoch: in.Epoch, Body: q})
 	return err
 }
 

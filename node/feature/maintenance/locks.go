@@ -49,7 +49,7 @@ func (m *maintenance) locksOn(ctx context.Context, p *status.View, node string) 
 	}
 	ctx, cancel := context.WithTimeout(ctx, 2*lockQueryTime)
 	defer cancel()
-	l, err := api.Get[api.List[api.Obstacle]](ctx, m.Client(peer), pathHeldLocks)
+	l, err := api.Call(ctx, m.Client(peer), routeHeldLocks, api.None{})
 	if err != nil {
 		return unknownLocks(node, err)
 	}

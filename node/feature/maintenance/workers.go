@@ -277,11 +277,11 @@ func (m *maintenance) restartOn(ctx context.Context, r *restart, kind ipc.Kind) 
 	if err != nil {
 		return err
 	}
-	path := pathRestartWorkers
+	request := routeRestartWorkers.With(api.None{})
 	if !r.together {
-		path += "/" + string(kind)
+		request = routeRestartWorker.With(api.ByName{Name: string(kind)})
 	}
-	_, err = api.Post[api.Done](ctx, m.Client(peer), path, struct{}{})
+	_, err = request.Send(ctx, m.Client(peer))
 	return err
 }
 

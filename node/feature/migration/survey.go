@@ -34,7 +34,7 @@ func survey(ctx context.Context, probe *quorum.Prober, peers []localnode.Peer) m
 	defer cancel()
 	defer probe.Close() // a peer may be another process by the next survey
 	return localnode.AskAll(peers, func(p localnode.Peer) (r response, err error) {
-		a, err := probe.Get(ctx, p, PathReport, &r.Report)
+		a, err := probe.Get(ctx, p, RouteReport.Route, &r.Report)
 		r.newKeys = a.NewKeys
 		if err != nil {
 			return r, err
@@ -52,7 +52,7 @@ func survey(ctx context.Context, probe *quorum.Prober, peers []localnode.Peer) m
 			Format  api.Format
 			Quorum  struct{ Leader string }
 		}
-		_, err = probe.Get(ctx, p, api.PathStatus, &s)
+		_, err = probe.Get(ctx, p, api.RouteGetStatus.Route, &s)
 		return response{Report: Report{Version: s.Version, Known: s.Format.Known, Format: s.Format.InForce},
 			old: true, quorate: s.Quorum.Leader != ""}, err
 	})

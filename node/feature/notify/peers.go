@@ -59,7 +59,7 @@ func (n *notifier) queryPeers(ctx context.Context) map[string]peerState {
 		// The error has the same code if this node does not trust the peer's certificate. Such a peer
 		// has not responded, and must not keep this node from reporting an outage.
 		traced, responded := localnode.TraceResponse(ctx)
-		s, err := api.Get[peerState](traced, n.Client(p), pathPeer)
+		s, err := api.Call(traced, n.Client(p), routePeerState, api.None{})
 		if err != nil && responded() && api.AsError(err).Code == api.CodeDenied {
 			return peerState{refused: true}, nil
 		}
@@ -70,7 +70,7 @@ func (n *notifier) queryPeers(ctx context.Context) map[string]peerState {
 func (n *notifier) reportToLeader(ctx context.Context, q report) error {
 	ctx, cancel := context.WithTimeout(ctx, 5*n.Config.Times().TTL)
 	defer cancel()
-	return n.ToLeader(ctx, pathPeer, q, func() error { return n.commitReport(ctx, q) })
+	return n.ToLeader(ctx, routeReport.With(q), func() error { return n.commitReport(ctx, q) })
 }
 
 var routeReport = httpapi.NodeRoute[report, api.Done]("POST", pathPeer, api.ForMembers)

@@ -46,7 +46,7 @@ func (n *notifier) relay(ctx context.Context, d *delivery, nodes []string) bool 
 			continue
 		}
 		call, cancel := context.WithTimeout(ctx, sendTimeout+2*peerTimeout)
-		result, err := api.Post[relayResult](call, n.Client(peer), pathRelay, *d)
+		result, err := api.Call(call, n.Client(peer), routeRelay, *d)
 		cancel()
 		if err != nil {
 			// The peer may have sent the notification. The next round queries the peers before it sends.

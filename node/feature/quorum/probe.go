@@ -6,7 +6,6 @@ import (
 	"crypto/x509"
 	"errors"
 	"fmt"
-	"net/http"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -94,7 +93,7 @@ func (p *Prober) Ask(ctx context.Context, peers []localnode.Peer) map[string]Ans
 // AskOne probes one peer. It returns an error if no node of this cluster answers at its address.
 func (p *Prober) AskOne(ctx context.Context, peer localnode.Peer) (Answer, error) {
 	var log logResponse
-	a, err := p.get(ctx, peer, PathLog, &log)
+	a, err := p.get(ctx, peer, routeLog.Route, &log)
 	switch {
 	case a.Refusal == nil:
 		a.LogReport, a.Findings = log.LogReport, log.Findings
@@ -104,10 +103,10 @@ func (p *Prober) AskOne(ctx context.Context, peer localnode.Peer) (Answer, error
 	return a, err
 }
 
-// get reads path from a peer into out, and returns an Answer without a history.
-func (p *Prober) get(ctx context.Context, peer localnode.Peer, path string, out any) (Answer, error) {
+// get is Get for any node that responds at the peer's address.
+func (p *Prober) get(ctx context.Context, peer localnode.Peer, route api.Route, out any) (Answer, error) {
 	c := p.client(peer)
-	err := c.Do(ctx, http.MethodGet, path, nil, out)
+	err := c.Do(ctx, route.Method, route.Path, nil, out)
 	chain := c.chain.Load()
 	if chain == nil || err != nil && slices.Contains([]api.Code{api.CodeUnreachable, api.CodeTimeout}, api.AsError(err).Code) {
 		return Answer{}, errors.Join(fmt.Errorf("no response from %s", peer.API), err)
@@ -126,10 +125,10 @@ func (p *Prober) get(ctx context.Context, peer localnode.Peer, path string, out 
 	return a, nil
 }
 
-// Get reads path from a peer into out. It returns an error if that node does not respond at its address.
-// The Answer has no history.
-func (p *Prober) Get(ctx context.Context, peer localnode.Peer, path string, out any) (Answer, error) {
-	a, err := p.get(ctx, peer, path, out)
+// Get reads a route without parameters from a peer into out. It returns an error if that node does not
+// respond at its address. The Answer has no history.
+func (p *Prober) Get(ctx context.Context, peer localnode.Peer, route api.Route, out any) (Answer, error) {
+	a, err := p.get(ctx, peer, route, out)
 	if err == nil && a.ID.Name != peer.Name {
 		err = fmt.Errorf("%s is node %s, not %s", peer.API, a.ID.Name, peer.Name)
 	}

@@ -42,9 +42,7 @@ func NewVoting(deps feature.Deps, disk *voters.Disk) feature.Feature {
 	}
 }
 
-var routeResign = httpapi.NodeRoute[api.None, api.Done]("POST", voters.PathResign, api.ForItself)
-
-// resigned handles voters.PathResign on the leader. It demotes the calling voter.
+// resigned handles voters.RouteResign on the leader. It demotes the calling voter.
 func (vo *voting) resigned(ctx context.Context, _ api.Principal, _ api.None) (api.Done, error) {
 	node := httpapi.CallerOf(ctx).ID.Name
 	if v := vo.Raft.Configuration().Voters(); len(v) != 2 || !slices.Contains(v, node) || node == vo.Self().Node {
@@ -94,7 +92,7 @@ func (vo *voting) arbiterSet(ctx context.Context, _ api.Principal, q api.Arbiter
 		}
 	})
 	for _, p := range others {
-		if _, err := api.Post[api.Done](ctx, vo.Client(p), pathArbiterCheck, spec); err != nil {
+		if _, err := api.Call(ctx, vo.Client(p), routeArbiterCheck, spec); err != nil {
 			return api.Done{}, err
 		}
 	}
@@ -182,7 +180,7 @@ func (vo *voting) routes(mux *httpapi.Router) {
 	})
 	httpapi.Change(mux, api.RouteSetArbiter, vo.arbiterSet)
 	httpapi.Change(mux, api.RouteSetExpectedVotes, vo.expectedSet)
-	httpapi.Change(mux, routeResign, vo.resigned)
+	httpapi.Change(mux, voters.RouteResign, vo.resigned)
 	httpapi.Direct(mux, routeArbiterCheck, vo.arbiterCheck)
 }
 

@@ -214,7 +214,7 @@ func (j *saveJob) onNode(ctx context.Context, node string, q saveRequest) nodeRe
 	default:
 		var peer localnode.Peer
 		if peer, r.err = j.Peer(node); r.err == nil {
-			r.saveReply, r.err = api.Post[saveReply](ctx, j.Client(peer), pathSave, q)
+			r.saveReply, r.err = api.Call(ctx, j.Client(peer), routeSave, q)
 		}
 	}
 	return r

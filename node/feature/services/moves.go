@@ -48,7 +48,7 @@ func askNode[R any](ctx context.Context, s *services, node string, route api.End
 	}
 	ctx, cancel := context.WithTimeout(ctx, preflightTimeout)
 	defer cancel()
-	reply, _ = api.Post[R](ctx, s.Client(peers[i]), route.Path, standbyQuery{name})
+	reply, _ = api.Call(ctx, s.Client(peers[i]), route, standbyQuery{name})
 	return reply
 }
 

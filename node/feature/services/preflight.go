@@ -134,9 +134,9 @@ func (s *services) inspect(ctx context.Context, c *service.Define, probe bool) e
 	spec := &c.Spec
 	ctx, cancel := context.WithTimeout(ctx, preflightTimeout)
 	defer cancel()
-	path := pathNeeds
+	route := routeNeeds
 	if probe {
-		path = pathProbe
+		route = routeProbe
 	}
 	self := s.Self().Node
 	nodes := slices.DeleteFunc(append(s.Peers(), localnode.Peer{Name: self, API: s.Config.Listen.API}),
@@ -148,7 +148,7 @@ func (s *services) inspect(ctx context.Context, c *service.Define, probe bool) e
 		if p.Name == self {
 			return s.localPreflight(ctx, spec, probe), nil
 		}
-		return api.Post[preflightReport](ctx, s.Client(p), path, spec)
+		return api.Call(ctx, s.Client(p), route, *spec)
 	})
 	return cmp.Or(firstPreflightError(spec.Name, reports), s.checkRestartedServers(c, reports))
 }

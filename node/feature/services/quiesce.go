@@ -55,7 +55,7 @@ func (s *services) quiesceOn(ctx context.Context, node string, q quiesceRequest)
 	if err != nil {
 		return quiesceReply{}, err
 	}
-	return api.Post[quiesceReply](ctx, s.Client(p), pathQuiesce, q)
+	return api.Call(ctx, s.Client(p), routeQuiesce, q)
 }
 
 // routeQuiesce holds the writes of a service on the node for a snapshot, or ends that.

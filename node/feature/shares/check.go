@@ -74,7 +74,7 @@ func (f *shares) checkNodes(ctx context.Context, allowed func(node string) bool,
 		if p.Name == f.Self().Node {
 			return q.run(ctx), nil
 		}
-		return api.Post[checkResult](ctx, f.Client(p), pathCheck, q)
+		return api.Call(ctx, f.Client(p), routeCheck, q)
 	}))
 }
 

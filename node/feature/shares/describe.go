@@ -54,7 +54,7 @@ func (f *shares) queryServers(st *service.State) statuses {
 		if p.Name == f.Self().Node {
 			return f.localStatus(), nil
 		}
-		return api.Get[statuses](ctx, f.Client(p), pathStatus)
+		return api.Call(ctx, f.Client(p), routeStatus, api.None{})
 	}) {
 		maps.Copy(out, reported)
 	}

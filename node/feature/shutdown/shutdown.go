@@ -94,7 +94,7 @@ func (s *Shutdown) announce(ctx context.Context, q request) (reply, error) {
 	case p.API == "":
 		return reply{}, api.Errorf(api.CodeNoQuorum, "", "the cluster has no leader")
 	default:
-		return api.Post[reply](ctx, s.Client(p), route.Path, q)
+		return api.Call(ctx, s.Client(p), route, q)
 	}
 }
 

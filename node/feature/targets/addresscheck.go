@@ -97,7 +97,7 @@ func (ex *exports) checkAddress(ctx context.Context, view *status.NodeInput, ip 
 		if p.Name == ex.Self().Node {
 			return q.run(ctx), nil
 		}
-		return api.Post[addressProbe](ctx, ex.Client(p), pathAddressCheck, q)
+		return api.Call(ctx, ex.Client(p), routeAddressCheck, q)
 	}))
 }
 

@@ -52,7 +52,7 @@ func (se *Sessions) sessionKill(ctx context.Context, _ api.Principal, req api.Se
 	} else {
 		var p localnode.Peer
 		if p, err = se.Peer(node); err == nil {
-			_, err = api.Post[api.Done](ctx, se.Client(p), pathKill, q)
+			_, err = api.Call(ctx, se.Client(p), routeKill, q)
 		}
 	}
 	if err != nil {

@@ -156,7 +156,7 @@ func (rl *RefusedLogins) list(ctx context.Context, _ api.Principal, _ api.None) 
 	ctx, cancel := context.WithTimeout(ctx, min(statsTimeout, rl.Config.Times().TTL))
 	defer cancel()
 	byNode := localnode.AskAll(peers, func(peer localnode.Peer) ([]api.RefusedLogin, error) {
-		return api.Get[[]api.RefusedLogin](ctx, rl.Client(peer), pathNodeRefusals)
+		return api.Call(ctx, rl.Client(peer), routeNodeRefusals, api.None{})
 	})
 	byNode[self] = rl.local(rl.countAllowing)
 	return httpapi.List("RefusedLoginList", api.Status{Stale: p.Stale, Index: p.Index}, mergeRefusals(byNode)), nil

@@ -63,7 +63,7 @@ func (se *Sessions) all(ctx context.Context, only string) []api.NodeStats {
 			if n.self {
 				out[i], err = se.LocalStats(ctx)
 			} else {
-				out[i], err = api.Get[api.NodeStats](ctx, se.Client(n.p), pathNodeStats)
+				out[i], err = api.Call(ctx, se.Client(n.p), routeNodeStats, api.None{})
 			}
 			if err != nil {
 				out[i] = api.NodeStats{Error: err.Error(), Time: se.Clock.Wall(), LUNs: []api.LUNStats{},

@@ -63,7 +63,7 @@ func (re *Restarts) ExtendLease(ctx context.Context) error {
 	lease := Lease(re.Config.Times().TTL)
 	q := members.Extend{Node: id.Node, Incarnation: id.Incarnation, Lease: lease}
 	for {
-		err := re.ToLeader(ctx, PathExtend, q, func() error { _, err := re.grantExtension(ctx, q); return err })
+		err := re.ToLeader(ctx, routeExtend.With(q), func() error { _, err := re.grantExtension(ctx, q); return err })
 		if err == nil {
 			break
 		}

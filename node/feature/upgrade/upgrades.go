@@ -105,7 +105,7 @@ func (up *upgrades) progress(ctx context.Context) api.Upgrade {
 			wg.Go(func() {
 				// A node serves a status request from another node locally.
 				c := up.Client(localnode.PeerOf(r.Name, r.Addresses))
-				if s, err := api.Get[api.Status](ctx, c, api.PathStatus); err == nil {
+				if s, err := api.Call(ctx, c, api.RouteGetStatus, api.None{}); err == nil {
 					n.Version, n.OldWorkers = s.Version, s.OldWorkers
 				}
 			})

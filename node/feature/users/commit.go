@@ -60,7 +60,7 @@ func (u *Users) applyChange(ctx context.Context, c change) error {
 func (u *Users) tryCommit(ctx context.Context, c change) error {
 	ctx, cancel := context.WithTimeout(ctx, u.Config.Times().TTL)
 	defer cancel()
-	if err := u.ToLeader(ctx, pathChange, c, func() error { return u.applyChange(ctx, c) }); err != nil {
+	if err := u.ToLeader(ctx, routeChange.With(c), func() error { return u.applyChange(ctx, c) }); err != nil {
 		return err
 	}
 	if err := u.Current(ctx); err != nil {

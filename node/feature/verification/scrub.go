@@ -188,7 +188,7 @@ func (m *Verifier) sendScrub(ctx context.Context, node string, s ipc.Scrub) erro
 	}
 	p, err := m.Peer(node)
 	if err == nil {
-		_, err = api.Post[api.Done](ctx, m.Client(p), pathScrub, s)
+		_, err = api.Call(ctx, m.Client(p), routeScrub, s)
 	}
 	return err
 }

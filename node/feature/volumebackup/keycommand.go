@@ -122,7 +122,7 @@ func (b *Backups) requestWrap(ctx context.Context, node string, q wrapRequest) (
 	}
 	ctx, cancel := context.WithTimeout(ctx, abandonAfter)
 	defer cancel()
-	return api.Post[wrapReply](ctx, b.Client(peer), pathWrap, q)
+	return api.Call(ctx, b.Client(peer), routeWrap, q)
 }
 
 func checkKeyCommand(nodes string) string {

@@ -118,5 +118,5 @@ func (b *Backups) pollStep(ctx context.Context, node string, q stepPoll) (stepSt
 	}
 	ctx, cancel := context.WithTimeout(ctx, abandonAfter)
 	defer cancel()
-	return api.Post[stepStatus](ctx, b.Client(peer), pathStep, q)
+	return api.Call(ctx, b.Client(peer), routeStep, q)
 }

@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
-	"github.com/blockhouse-san/blockhouse/internal/clusterformat"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
 	"github.com/blockhouse-san/blockhouse/node/ipc"
 	"github.com/blockhouse-san/blockhouse/node/sharedlv"
@@ -20,18 +19,10 @@ const pathRefresh = "/v1/cluster/logical-volume-refresh"
 // refreshTime limits the refresh on all hosts.
 const refreshTime = time.Minute
 
-var (
-	routeRefreshHosts = withFormat(httpapi.NodeRoute[ipc.RefreshRequest, api.Done]("POST", ipc.PathRefreshHosts, api.ForRoot))
-	routeRefresh      = withFormat(httpapi.NodeRoute[ipc.RefreshRequest, api.Done]("POST", pathRefresh, api.ForMembers))
-)
-
-func withFormat(route api.Endpoint[ipc.RefreshRequest, api.Done]) api.Endpoint[ipc.RefreshRequest, api.Done] {
-	route.Format, route.Feature = clusterformat.LogicalVolumes, "refreshing a logical volume on other hosts"
-	return route
-}
+var routeRefresh = ipc.RefreshRoute(pathRefresh, api.ForMembers)
 
 func (g *volumeGroups) routes(mux *httpapi.Router) {
-	httpapi.Direct(mux, routeRefreshHosts, g.refreshHosts)
+	httpapi.Direct(mux, ipc.RouteRefreshHosts, g.refreshHosts)
 	httpapi.Direct(mux, routeRefresh, refreshHere)
 }
 
@@ -45,7 +36,7 @@ func (g *volumeGroups) refreshHosts(ctx context.Context, _ api.Principal, q ipc.
 		wg.Go(func() {
 			peer, err := g.Peer(host)
 			if err == nil {
-				_, err = api.Post[api.Done](ctx, g.Client(peer), pathRefresh, ipc.RefreshRequest{Volume: q.Volume})
+				_, err = api.Call(ctx, g.Client(peer), routeRefresh, ipc.RefreshRequest{Volume: q.Volume})
 			}
 			if err != nil {
 				failures[i] = fmt.Errorf("%s: %w", host, err)

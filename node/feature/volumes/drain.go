@@ -75,7 +75,7 @@ func (m *Primaries) Drain(ctx context.Context) {
 	if us {
 		_, err = m.drainNode(ctx, me)
 	} else if p.API != "" {
-		_, err = api.Post[api.Done](ctx, m.Client(p), PathDrain, q)
+		_, err = api.Call(ctx, m.Client(p), routeDrain, q)
 	}
 	if err != nil {
 		m.Log.Warn("cannot hand over all volumes before the shutdown; the remaining volumes will fail over", zap.Error(err))

@@ -79,7 +79,7 @@ func (m *Stores) probeDisk(ctx context.Context, node string) error {
 	if err != nil {
 		return err
 	}
-	_, err = api.Post[api.Done](ctx, m.Client(p), PathDiskProbe, struct{}{})
+	_, err = api.Call(ctx, m.Client(p), routeDiskProbe, api.None{})
 	return err
 }
 

@@ -43,7 +43,7 @@ func (m *Stores) ReplicasOn(ctx context.Context, node string, own map[string]boo
 	if err != nil {
 		return nil, err
 	}
-	return api.Post[map[string]recovery.Metadata](ctx, m.Client(p), PathReplicaMetadata, own)
+	return api.Call(ctx, m.Client(p), routeReplicaMetadata, own)
 }
 
 // PathStrays is the internal route on which a node lists the replicas on its disk that belong to no
@@ -108,7 +108,7 @@ func (m *Stores) StraysOn(ctx context.Context, p localnode.Peer) (map[string]bac
 	if p.Name == m.Self().Node {
 		return m.strays()
 	}
-	return api.Get[map[string]backup.Stray](ctx, m.Client(p), PathStrays)
+	return api.Call(ctx, m.Client(p), routeStrays, api.None{})
 }
 
 // NodeWithoutDisk returns an online node whose data disk is not mounted, or "".

@@ -44,7 +44,7 @@ func (m *Stores) RequestSetAside(ctx context.Context, node string, op ipc.SetAsi
 	case node == m.Self().Node:
 		r, err = m.querySetAside(ctx, q)
 	case err == nil:
-		r, err = api.Post[ipc.SetAsideReply](ctx, m.Client(p), pathSetAside, q)
+		r, err = api.Call(ctx, m.Client(p), routeSetAside, q)
 	}
 	if err == nil && r.Error != "" {
 		err = api.Errorf(api.CodeRefused, "clusteradm volume recover", "%s set-aside replica %s on %s: %s", op, id, node, r.Error)

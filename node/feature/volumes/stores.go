@@ -132,7 +132,7 @@ func (m *Stores) probeOn(ctx context.Context, node string, q StoreProbe) (StoreP
 	if err != nil {
 		return StoreProbed{}, err
 	}
-	return api.Post[StoreProbed](ctx, m.Client(n), PathStoreProbe, q)
+	return api.Call(ctx, m.Client(n), routeStoreProbe, q)
 }
 
 var routeStoreProbe = httpapi.NodeRoute[StoreProbe, StoreProbed]("POST", PathStoreProbe, api.ForMembers)

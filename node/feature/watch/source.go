@@ -120,7 +120,7 @@ func (h *hub) fetch(s *source, leaderless *time.Time) (r *reading) {
 		}
 	}()
 	// The summary carries the cluster's health, so it never waits behind other paths.
-	if s.route.Path != api.PathSummary {
+	if s.route.Path != api.RouteGetSummary.Path {
 		select {
 		case h.reads <- struct{}{}:
 			defer func() { <-h.reads }()

@@ -55,7 +55,7 @@ func (h *hub) parseTopics(urls []string) (topics []*topic, err error) {
 	urls = slices.Compact(slices.Sorted(slices.Values(urls)))
 	if len(urls) > api.MaxWatchTopics {
 		return nil, api.Errorf(api.CodeUsage, "", "watch: a stream needs 1 to %d topics, such as ?topic=%s",
-			api.MaxWatchTopics, api.PathSummary)
+			api.MaxWatchTopics, api.RouteGetSummary.Path)
 	}
 	for _, text := range urls {
 		t, err := parseTopic(h.backend, text)

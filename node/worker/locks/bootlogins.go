@@ -74,7 +74,7 @@ func logIn(ctx context.Context, w *worker, cfg config.Config) error {
 	defer c.Close()
 	ours := map[string]bool{}
 	if err := retry(func(ctx context.Context) error {
-		targets, err := api.Get[api.List[api.Target]](ctx, c, api.PathTargets)
+		targets, err := api.Call(ctx, c, api.RouteListTargets, api.None{})
 		for _, t := range targets.Items {
 			ours[iscsi.NormalizeName(t.IQN)] = true
 		}

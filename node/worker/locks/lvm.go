@@ -126,7 +126,7 @@ func (l *lvm) mayShare(ctx context.Context, group string) error {
 	defer cancel()
 	c := api.Dial(l.cfg.Socket())
 	defer c.Close()
-	volumes, err := api.Get[api.List[api.Volume]](ctx, c, api.PathVolumes)
+	volumes, err := api.Call(ctx, c, api.RouteListVolumes, api.VolumeQuery{})
 	if err != nil {
 		return fmt.Errorf("list the volumes of the cluster: %w", err)
 	}
@@ -143,6 +143,6 @@ func (l *lvm) mayShare(ctx context.Context, group string) error {
 func (l *lvm) refresh(ctx context.Context, volume string, hosts []string) error {
 	c := api.Dial(l.cfg.Socket())
 	defer c.Close()
-	_, err := api.Post[api.Done](ctx, c, ipc.PathRefreshHosts, ipc.RefreshRequest{Volume: volume, Hosts: hosts})
+	_, err := api.Call(ctx, c, ipc.RouteRefreshHosts, ipc.RefreshRequest{Volume: volume, Hosts: hosts})
 	return err
 }

@@ -73,7 +73,7 @@ func newDisks(cfg config.Config, log *zap.Logger) (*disks, error) {
 	d := &disks{host: host, log: log,
 		cluster: kernelDisksOnly{hostdisk.Through(c), c, node}, owed: filepath.Join(cfg.DataDir, "owed")}
 	d.has = func(ctx context.Context, volume string) (string, error) {
-		l, err := api.Get[api.List[api.Disk]](ctx, c, api.PathDisks)
+		l, err := api.Call(ctx, c, api.RouteListDisks, api.None{})
 		for _, x := range l.Items {
 			if x.Volume == volume && x.Host != node && !x.Lost && !x.Shared {
 				return x.Host, err
@@ -255,7 +255,7 @@ type kernelDisksOnly struct {
 // Detach releases a volume, unless a "disk serve" process on this node uses it. In that case the
 // attachment does not belong to a service.
 func (k kernelDisksOnly) Detach(ctx context.Context, volume string) error {
-	l, err := api.Get[api.List[api.Disk]](ctx, k.c, api.PathDisks)
+	l, err := api.Call(ctx, k.c, api.RouteListDisks, api.None{})
 	served := func(x api.Disk) bool { return x.Volume == volume && x.Host == k.node && x.Served }
 	if err != nil || slices.ContainsFunc(l.Items, served) {
 		return err
