@@ -28,16 +28,22 @@ type Client struct {
 	Timeout time.Duration
 }
 
-// retrying sends a request, and repeats it after temporary errors.
-func retrying[R any](ctx context.Context, c Client, request api.Request[R]) (R, error) {
+// retry calls send, and repeats it after temporary errors.
+func (c Client) retry(ctx context.Context, send func(context.Context) error) error {
 	ctx, cancel := context.WithTimeout(ctx, c.Timeout)
 	defer cancel()
-	response, err := poll.Until(ctx, poll.Loop{Interval: retryPause},
-		func(ctx context.Context) (R, error) { return request.Send(ctx, c.API) },
-		func(R) (bool, error) { return true, nil })
+	_, err := poll.Until(ctx, poll.Loop{Interval: retryPause},
+		func(ctx context.Context) (any, error) { return nil, send(ctx) },
+		func(any) (bool, error) { return true, nil })
 	if expired := poll.AsExpired(err); expired != nil {
-		err = expired.Last
+		return expired.Last
 	}
+	return err
+}
+
+// retrying sends a request with Client.retry, and returns the response.
+func retrying[R any](ctx context.Context, c Client, request api.Request[R]) (response R, err error) {
+	err = c.retry(ctx, func(ctx context.Context) error { return request.SendInto(ctx, c.API, &response) })
 	return response, err
 }
 

@@ -71,8 +71,9 @@ func (m *Import) send(ctx context.Context, p []byte, off int64) error {
 	if to == 0 {
 		return nil
 	}
+	write := m.writeAt(off+from).WithBytes(p[from:to])
 	for {
-		_, err := retrying(ctx, m.client, m.writeAt(off+from).WithBytes(p[from:to]))
+		err := m.client.retry(ctx, func(ctx context.Context) error { return write.SendInto(ctx, m.client.API, nil) })
 		if err == nil || api.AsError(err).Reason != api.ReasonNoSpace {
 			return err
 		}
