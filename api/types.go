@@ -248,7 +248,8 @@ type Volume struct {
 	// differs from its default.
 	Settings *VolumeSettings `json:"settings,omitempty" yaml:"settings,omitempty"`
 	// Internal is set for a volume that the cluster deletes automatically and that users should not
-	// use. It presents a previous version of shares, or remains only for the snapshots of a tenant.
+	// use. It presents a previous version of shares, remains only for the snapshots of a tenant, or is
+	// the scratch volume of a check or a drill.
 	Internal bool `json:"internal,omitempty" yaml:"internal,omitempty"`
 	// Services names the services that use the volume, and Shares the shares whose files it holds.
 	// Both are set only by GET /v1/volumes and GET /v1/volumes/{name}, and never for a tenant.

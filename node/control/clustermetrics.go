@@ -176,6 +176,9 @@ func (g gauges) status(s *api.Status, now time.Time) {
 	}
 	for i := range s.Volumes {
 		v := &s.Volumes[i]
+		if v.Internal && v.Labels[api.LabelScratch] != "" { // alerts must not fire for a scratch volume
+			continue
+		}
 		for _, h := range healthValues {
 			g.send(descVolumeHealth, boolValue(v.Health == h), v.Name, string(h))
 		}

@@ -42,6 +42,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/feature/quorum"
 	"github.com/blockhouse-san/blockhouse/node/feature/relocation"
 	"github.com/blockhouse-san/blockhouse/node/feature/schedules"
+	"github.com/blockhouse-san/blockhouse/node/feature/scratchvolumes"
 	"github.com/blockhouse-san/blockhouse/node/feature/services"
 	"github.com/blockhouse-san/blockhouse/node/feature/shares"
 	"github.com/blockhouse-san/blockhouse/node/feature/shutdown"
@@ -166,6 +167,7 @@ func (m *member) makeFeatures() {
 		m.diagnosis.Feature(),
 		disks.New(deps),
 		images.New(deps, m.volumes.Catalog, m.volumes.Loader),
+		scratchvolumes.New(deps, m.volumes.Creator),
 		snapshots.New(deps, m.volumeBackups.BackingUp),
 		allowance.New(deps),
 		gfs2,

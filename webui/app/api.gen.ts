@@ -2624,6 +2624,7 @@ export type ProblemCode =
   | "schedule.failed"
   | "schedule.overdue"
   | "schedule.gap"
+  | "volume.drill"
   | "replica.set-aside"
   | "volume.unrecorded"
   | "node.storage-unmounted"
@@ -3341,6 +3342,55 @@ export interface ScheduleRun {
    */
   items?: RunItem[];
 }
+
+/** Scratch describes a scratch volume, and how to log in to its target. */
+export interface Scratch {
+  apiVersion: string;
+  uuid: string;
+  name: string;
+  purpose: ScratchPurpose;
+  /** bytes */
+  size: number;
+  primary: string;
+  replicas: string[] | null;
+  target: string;
+  lun: number;
+  /** Initiator is the only initiator name that the target admits. */
+  initiator: string;
+  /** Portals lists the portals of all storage nodes, because replicas may move. */
+  portals: ScratchPortal[] | null;
+}
+
+/** ScratchCreate is a request to create a scratch volume. */
+export interface ScratchCreate {
+  /**
+   * UUID becomes the UUID of the volume. It makes the request idempotent, and lets the caller delete
+   * the volume even if the response was lost.
+   */
+  uuid?: string;
+  purpose?: ScratchPurpose;
+  /** bytes, at most 4 GiB */
+  size?: number;
+  /**
+   * Replicas defaults to the number of Nodes, or else to the cluster's default, or else to one replica
+   * on each of up to three storage nodes.
+   */
+  replicas?: number;
+  /** Nodes lists the nodes of the replicas, the primary first. If it is empty, the cluster chooses. */
+  nodes?: string[];
+}
+
+/** ScratchPortal is an address at which a node accepts logins to the target of a scratch volume. */
+export interface ScratchPortal {
+  node: string;
+  /** ADDRESS:PORT, IPv6 in brackets */
+  address: string;
+}
+
+/** ScratchPurpose determines how long a scratch volume exists. */
+export type ScratchPurpose =
+  | "check"
+  | "drill";
 
 /** Scrub is a pass over a volume that verifies all of it. */
 export interface Scrub {
@@ -4782,7 +4832,8 @@ export interface Volume {
   settings?: VolumeSettings;
   /**
    * Internal is set for a volume that the cluster deletes automatically and that users should not
-   * use. It presents a previous version of shares, or remains only for the snapshots of a tenant.
+   * use. It presents a previous version of shares, remains only for the snapshots of a tenant, or is
+   * the scratch volume of a check or a drill.
    */
   internal?: boolean;
   /**
@@ -5675,6 +5726,12 @@ export interface Routes {
   "POST /v1/schedules/{name}/run": { request: undefined; response: Schedule };
   /** stops the current run; a schedule of saves or backups requires an administrator */
   "POST /v1/schedules/{name}/stop": { request: undefined; response: Done };
+  /** creates a scratch volume, with a target that admits only one initiator */
+  "POST /v1/scratch": { request: ScratchCreate; response: Scratch };
+  /** erases a scratch volume and deletes its target, unless they have been put to other use */
+  "DELETE /v1/scratch/{id}": { request: undefined; response: Done };
+  /** keeps the scratch volume of a check for 30 more seconds */
+  "POST /v1/scratch/{id}/renew": { request: undefined; response: Done };
   /** returns the caller's identity and how to reach the cluster */
   "GET /v1/self": { request: undefined; response: Self };
   /** fields that are left out are kept */
@@ -6090,6 +6147,9 @@ export const callers: Record<keyof Routes, Who> = {
   "DELETE /v1/schedules/{name}": "operators",
   "POST /v1/schedules/{name}/run": "operators",
   "POST /v1/schedules/{name}/stop": "operators",
+  "POST /v1/scratch": "admins",
+  "DELETE /v1/scratch/{id}": "admins",
+  "POST /v1/scratch/{id}/renew": "admins",
   "GET /v1/self": "readers+tokens",
   "POST /v1/self-healing": "admins",
   "GET /v1/self-healing": "readers",
@@ -6570,6 +6630,12 @@ export const JobScrub = "scrub";
 
 /** The kinds of job that a schedule can run. */
 export const JobSave = "save";
+
+/** PathScratch is the path of the scratch volumes, on which an administrator tests a cluster. */
+export const PathScratch = "/v1/scratch";
+
+/** LabelScratch is the label of a scratch volume. A volume that loses it is an ordinary volume. */
+export const LabelScratch = "blockhouse.io/scratch";
 
 /** States of a node's watchdog and of its sbd mailbox. */
 export const WatchdogOff = "off";

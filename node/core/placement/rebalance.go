@@ -8,6 +8,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
+	"github.com/blockhouse-san/blockhouse/node/core/scratch"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
 )
 
@@ -56,7 +57,7 @@ func (c *Cluster) layouts() (out []*layout) {
 func (c *Cluster) movesLike(v, first *storage.Volume) bool {
 	misplaced := func(n string) bool { return c.byName[n] == nil || !c.byName[n].Online || !first.Config.InSync(n) }
 	return !slices.ContainsFunc(v.Config.ISR, misplaced) && len(v.Config.ISR) == len(first.Config.ISR) &&
-		v.Config.Primary == first.Config.Primary && !c.needsRepair(v) && c.immovable(v) == ""
+		v.Config.Primary == first.Config.Primary && !c.needsRepair(v) && c.immovable(v) == "" && !scratch.Is(v)
 }
 
 // acceptsGroup reports whether a node that accepts the first volume of a layout has room for all of them.

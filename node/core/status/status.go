@@ -104,6 +104,7 @@ func Of(p View, more ...func(View) []api.Problem) api.Status {
 			}
 		}
 	}
+	s.Problems, s.Advice = withoutScratch(p.Storage, s.Problems), withoutScratch(p.Storage, s.Advice)
 	for _, list := range [][]api.Problem{s.Problems, s.Advice} {
 		for i := range list {
 			list[i].CommandAction = api.ActionOf(list[i].Command)

@@ -14,6 +14,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/nasconf"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
+	"github.com/blockhouse-san/blockhouse/node/core/scratch"
 	"github.com/blockhouse-san/blockhouse/node/ipc"
 	"github.com/blockhouse-san/blockhouse/node/recovery"
 )
@@ -53,7 +54,7 @@ func SeesVolume(who api.Principal, v *storage.Volume) bool {
 
 // IsInternal reports whether the cluster keeps a volume only for its own purposes (api.Volume.Internal).
 func IsInternal(v *storage.Volume) bool {
-	return v.IsHidden() || v.IsView() && nasconf.IsSnapshotVolume(v.Name)
+	return v.IsHidden() || v.IsView() && nasconf.IsSnapshotVolume(v.Name) || scratch.Is(v)
 }
 
 // VolumesOf returns the API documents of the given volumes, in order, limited to what the principal

@@ -22,6 +22,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/settings"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
+	"github.com/blockhouse-san/blockhouse/node/core/scratch"
 )
 
 // These are keys in the cluster's settings. Their values are, in this order, config, isns.Last,
@@ -145,7 +146,7 @@ func ownEntity(cluster string, nodes []members.Record, st *storage.State) *isns.
 	}
 	for _, iqn := range slices.Sorted(maps.Keys(st.Targets)) {
 		t := st.Targets[iqn]
-		if t.Offline {
+		if _, isScratch := scratch.OfTarget(st, t); isScratch || t.Offline {
 			continue
 		}
 		o := isns.Object{wire.Str(wire.NodeName, t.IQN), wire.Num(wire.NodeType, wire.TypeTarget)}

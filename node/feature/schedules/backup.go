@@ -21,6 +21,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	corejob "github.com/blockhouse-san/blockhouse/node/core/job"
 	"github.com/blockhouse-san/blockhouse/node/core/localnode"
+	"github.com/blockhouse-san/blockhouse/node/core/scratch"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
 	"github.com/blockhouse-san/blockhouse/node/feature/snapshots"
 	"github.com/blockhouse-san/blockhouse/node/feature/volumebackup"
@@ -135,7 +136,7 @@ func backedUp(s *storage.State, p api.BackupSchedule) []string {
 		return namedVolumes(s, p.Volumes)
 	}
 	return slices.DeleteFunc(slices.Sorted(maps.Keys(s.Volumes)), func(id string) bool {
-		return liveVolume(s, id) == nil || s.Volumes[id].IsReplaced()
+		return liveVolume(s, id) == nil || s.Volumes[id].IsReplaced() || scratch.Is(s.Volumes[id])
 	})
 }
 

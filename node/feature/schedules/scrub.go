@@ -20,6 +20,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	corejob "github.com/blockhouse-san/blockhouse/node/core/job"
 	"github.com/blockhouse-san/blockhouse/node/core/localnode"
+	"github.com/blockhouse-san/blockhouse/node/core/scratch"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
 )
 
@@ -123,7 +124,7 @@ func covered(s *storage.State, p api.ScrubJob) []string {
 	if len(p.Volumes) > 0 {
 		return namedVolumes(s, p.Volumes)
 	}
-	return slices.Sorted(maps.Keys(s.Volumes))
+	return slices.DeleteFunc(slices.Sorted(maps.Keys(s.Volumes)), func(id string) bool { return scratch.Is(s.Volumes[id]) })
 }
 
 // nameOf returns the name of a volume, or its UUID if the volume was deleted, because another volume

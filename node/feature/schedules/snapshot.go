@@ -15,6 +15,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
+	"github.com/blockhouse-san/blockhouse/node/core/scratch"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
 	"github.com/blockhouse-san/blockhouse/node/feature"
 	"github.com/blockhouse-san/blockhouse/node/feature/services"
@@ -168,7 +169,7 @@ func snapshotVolumes(s *storage.State, p api.SnapshotJob) (ids []string, err err
 			continue // a volume that is still being filled would make the snapshot of the whole group fail
 		}
 		if selector.Matches(v.Labels) && ownedAsSelected(v, p) && !v.IsView() && !v.IsHidden() && !v.IsReplaced() &&
-			(p.Selector != "" || !v.Reaches()) {
+			!scratch.Is(v) && (p.Selector != "" || !v.Reaches()) {
 			ids = append(ids, id)
 		}
 	}

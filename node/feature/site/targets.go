@@ -10,6 +10,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
+	"github.com/blockhouse-san/blockhouse/node/core/scratch"
 )
 
 // addAccounts adds the CHAP accounts, except those that the attachment of a disk has created.
@@ -81,10 +82,10 @@ func (r *run) bind(ctx context.Context, iqn string, want, have storage.Auth) err
 	return r.apply(ctx, storage.AccountBind{Target: iqn, Name: want.Outgoing, Outgoing: true})
 }
 
-// addTargets adds the targets and their LUNs, except those that the attachment of a disk has created.
+// addTargets adds the targets and their LUNs, except those of attached disks and of scratch volumes.
 func (p *planner) addTargets() {
 	for _, t := range p.lost.storage.ListTargets() {
-		if t.Disk != "" {
+		if _, isScratch := scratch.OfTarget(p.lost.storage, &t); isScratch || t.Disk != "" {
 			continue
 		}
 		x := newItem(kindTarget, t.IQN, accountKeys(t.Auth)...)

@@ -9,6 +9,8 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/google/uuid"
+
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
@@ -35,6 +37,10 @@ type creation struct {
 	loaded bool
 	// target is the IQN of the target in which the volume gets a LUN, or empty.
 	target string
+	// id is the UUID of the new volume, or zero for a random one.
+	id uuid.UUID
+	// checkNodes may refuse the chosen nodes. It may be nil.
+	checkNodes func(nodes []string) error
 
 	// sourceOwner is the tenant of the volume that is cloned or restored, or empty.
 	sourceOwner string

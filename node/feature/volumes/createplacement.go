@@ -1,6 +1,7 @@
 package volumes
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"fmt"
@@ -25,7 +26,12 @@ func (m *Creator) place(ctx context.Context, c *creation) (storage.NewVolume, er
 	if err != nil {
 		return storage.NewVolume{}, err
 	}
-	id := uuid.New()
+	if c.checkNodes != nil {
+		if err := c.checkNodes(nodes); err != nil {
+			return storage.NewVolume{}, err
+		}
+	}
+	id := cmp.Or(c.id, uuid.New())
 	if c.Reserved {
 		if err := m.catalog.keepDeleted(id.String(), c.Size, nodes); err != nil {
 			return storage.NewVolume{}, err

@@ -3,6 +3,8 @@ package volumes
 import (
 	"context"
 
+	"github.com/google/uuid"
+
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
@@ -21,6 +23,20 @@ func (m *Creator) CreateVolume(ctx context.Context, who api.Principal, q api.Vol
 // reserve the volume's space afterwards.
 func (m *Creator) CreateReservableVolume(ctx context.Context, who api.Principal, q api.VolumeCreate) (warning string, err error) {
 	return m.createForFeature(ctx, who, &creation{VolumeCreate: q, noMinReplicas: true, reserveLater: true})
+}
+
+// CreateScratchVolume creates a volume with the given UUID together with a LUN, and returns when the volume
+// is ready. checkNodes may refuse the chosen nodes.
+func (m *Creator) CreateScratchVolume(ctx context.Context, who api.Principal, id string, l storage.LUN, q api.VolumeCreate,
+	checkNodes func(nodes []string) error) (*storage.Volume, error) {
+	parsed, err := uuid.Parse(id)
+	if err != nil {
+		return nil, err
+	}
+	c := &creation{VolumeCreate: q, noMinReplicas: true, target: l.Target, id: parsed, checkNodes: checkNodes}
+	return m.create(ctx, who, c, func(nv storage.NewVolume) fsm.Command {
+		return storage.LunCreateVolume{Request: c.RequestID, Volume: nv, Target: l.Target, Number: l.Number}
+	})
 }
 
 func (m *Creator) createForFeature(ctx context.Context, who api.Principal, c *creation) (warning string, err error) {
