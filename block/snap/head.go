@@ -28,6 +28,7 @@ type output struct {
 	log              logInfo
 	next             atomic.Uint32 // page of the next batch
 	checkpoint       atomic.Uint32 // value of next at the last checkpoint
+	unlogged         int           // batches that are only in the map; guarded by Device.appending
 }
 
 // close closes the files. Errors do not matter, because anything that counts was synced before.

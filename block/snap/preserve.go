@@ -1,6 +1,7 @@
 package snap
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -119,6 +120,9 @@ func (d *Device) preserveBatch(requests []request) error {
 		return err
 	}
 
+	if b.holdsOnlyZeroes() && d.preserveZeroes(h, out, records) == nil {
+		return nil
+	}
 	next, err := writeBatch(out.logFile, out.log, out.next.Load(), b)
 	if err == nil && !mutation.Off(mutation.SnapshotPreservesFirst) {
 		err = out.logFile.Sync()
@@ -139,6 +143,36 @@ func (d *Device) preserveBatch(requests []request) error {
 		d.collectSoon()
 	}
 	return nil
+}
+
+// holdsOnlyZeroes reports whether all blocks of a filled batch are readable and have only zeroes.
+func (b *batch) holdsOnlyZeroes() bool {
+	for i, r := range b.records {
+		if !r.absent() || !bytes.Equal(b.data(i, i+1), zeroBlock) {
+			return false
+		}
+	}
+	return true
+}
+
+// preserveZeroes makes the entries of blocks of zeroes durable in the map itself. In the log, every small write to
+// a hole would cost a page for the header. After an error, the caller logs the blocks.
+func (d *Device) preserveZeroes(h *head, out *output, records []record) error {
+	for i := range records {
+		records[i].entry = zeroEntry
+	}
+	err := d.writeMap(h.layer, out.mapFile, records)
+	if err == nil && !mutation.Off(mutation.SnapshotPreservesFirst) {
+		if out.unlogged++; out.unlogged%checkpointPages == 0 {
+			err = d.syncMapFile(h.layer, out.mapFile) // also updates the index, as a checkpoint of the log would
+		} else {
+			err = out.mapFile.Sync()
+		}
+	}
+	for i := 0; i < len(records) && err == nil; i++ {
+		h.preserved.add(records[i].block)
+	}
+	return err
 }
 
 // unpreserved returns, in order, the requested blocks that h still has to preserve.
