@@ -103,7 +103,8 @@ func HostStatus(ctx context.Context, c *Client) (Status, error) {
 }
 
 // Do sends in as the request body and decodes the response into out. If in is nil, the request has
-// no body. If out is nil, the response is discarded. Every error is an *Error, whose Code
+// no body. If out is nil, the response is discarded. If it is a RawBody, the response must fill it exactly.
+// Every error is an *Error, whose Code
 // determines the exit status.
 func (c *Client) Do(ctx context.Context, method, path string, in, out any) error {
 	if c.nodes != nil {
@@ -141,6 +142,15 @@ func (c *Client) Do(ctx context.Context, method, path string, in, out any) error
 	}
 	if out == nil {
 		_, _ = io.Copy(io.Discard, resp.Body)
+		return nil
+	}
+	if buffer, ok := out.(RawBody); ok {
+		if resp.ContentLength != int64(len(buffer)) {
+			return Errorf(CodeInternal, "", "the response to %s %s has %d bytes instead of %d", method, path, resp.ContentLength, len(buffer))
+		}
+		if _, err = io.ReadFull(resp.Body, buffer); err != nil {
+			return c.transportError(ctx, err)
+		}
 		return nil
 	}
 	if raw, ok := out.(*RawBody); ok {

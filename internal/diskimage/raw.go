@@ -58,6 +58,8 @@ func (w rawWriter) Write(p []byte, off int64) error {
 			return err
 		}
 	}
+	// The disk then works during the copy, and not only in the final sync, which also reports any error.
+	_ = unix.SyncFileRange(int(w.file.Fd()), off, int64(len(p)), unix.SYNC_FILE_RANGE_WRITE)
 	return nil
 }
 

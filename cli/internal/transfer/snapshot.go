@@ -2,7 +2,6 @@ package transfer
 
 import (
 	"context"
-	"fmt"
 	"sort"
 	"sync/atomic"
 
@@ -63,21 +62,12 @@ func (s *Snapshot) Info() block.Info {
 		Caps: block.Caps{Thin: true, UnmapZeroes: true, ReadOnly: true}}
 }
 
-// read returns n bytes, which are at most api.MaxTransfer.
-func (s *Snapshot) read(ctx context.Context, off, n int64) (data api.RawBody, err error) {
-	data, err = retrying(ctx, s.client, api.RouteReadExport.With(api.ExportRange{ID: s.ID, Offset: off, Length: n}))
-	if err == nil && int64(len(data)) != n {
-		err = fmt.Errorf("read %d bytes at offset %d: the response has %d bytes", n, off, len(data))
-	}
-	return data, err
-}
-
 func (s *Snapshot) ReadAt(ctx context.Context, p []byte, off int64) error {
 	err := s.Info().Check(off, int64(len(p)))
 	for len(p) > 0 && err == nil {
-		var data []byte
-		data, err = s.read(ctx, off, int64(min(len(p), api.MaxTransfer)))
-		n := copy(p, data)
+		n := min(len(p), api.MaxTransfer)
+		read := api.RouteReadExport.With(api.ExportRange{ID: s.ID, Offset: off, Length: int64(n)})
+		err = s.client.retry(ctx, func(ctx context.Context) error { return read.SendInto(ctx, s.client.API, api.RawBody(p[:n])) })
 		p, off = p[n:], off+int64(n)
 	}
 	return err

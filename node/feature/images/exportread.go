@@ -52,19 +52,19 @@ func (m *images) readOf(ctx context.Context, req api.ExportRange, limit int64) (
 	return q, err
 }
 
-func (m *images) readData(ctx context.Context, _ api.Principal, req api.ExportRange, _ []byte) ([]byte, error) {
+func (m *images) readData(ctx context.Context, _ api.Principal, req api.ExportRange, x *exchange) ([]byte, error) {
 	q, err := m.readOf(ctx, req, api.MaxTransfer)
 	if err != nil {
 		return nil, err
 	}
-	data := make([]byte, q.n)
-	if err := q.ReadAt(ctx, data, q.off); err != nil {
+	x.response = block.Get(int(q.n))
+	if err := q.ReadAt(ctx, x.response.B, q.off); err != nil {
 		return nil, workerError("export", q.volume, err)
 	}
-	return data, nil
+	return x.response.B, nil
 }
 
-func (m *images) readAllocated(ctx context.Context, _ api.Principal, req api.ExportRange, _ []byte) ([]byte, error) {
+func (m *images) readAllocated(ctx context.Context, _ api.Principal, req api.ExportRange, _ *exchange) ([]byte, error) {
 	q, err := m.readOf(ctx, req, api.MaxExtentRange)
 	if err != nil {
 		return nil, err
@@ -76,7 +76,7 @@ func (m *images) readAllocated(ctx context.Context, _ api.Principal, req api.Exp
 	return encodeRanges(slices.DeleteFunc(extents, func(e block.Extent) bool { return !e.Mapped }))
 }
 
-func (m *images) readChanged(ctx context.Context, _ api.Principal, req api.ExportRange, _ []byte) ([]byte, error) {
+func (m *images) readChanged(ctx context.Context, _ api.Principal, req api.ExportRange, _ *exchange) ([]byte, error) {
 	q, err := m.readOf(ctx, req, api.MaxExtentRange)
 	if err != nil {
 		return nil, err

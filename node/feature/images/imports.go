@@ -34,7 +34,8 @@ func (m *images) importedVolume(ctx context.Context, who api.Principal, id strin
 	return v, err
 }
 
-func (m *images) writeData(ctx context.Context, who api.Principal, req api.ImportWrite, data []byte) ([]byte, error) {
+func (m *images) writeData(ctx context.Context, who api.Principal, req api.ImportWrite, x *exchange) ([]byte, error) {
+	data := x.body
 	v, err := m.importedVolume(ctx, who, req.ID)
 	if err != nil {
 		return nil, err

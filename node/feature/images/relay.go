@@ -28,7 +28,13 @@ const (
 )
 
 // relayed handles a request on a storage node, and returns the body of the response.
-type relayed[Q any] func(ctx context.Context, who api.Principal, q Q, body []byte) ([]byte, error)
+type relayed[Q any] func(ctx context.Context, who api.Principal, q Q, x *exchange) ([]byte, error)
+
+// exchange holds the buffers of one request.
+type exchange struct {
+	body     []byte
+	response *block.Buf // a handler may set it, and it is freed after the response was sent
+}
 
 // relay returns a handler that runs h, or that passes the request on if this is not a storage node.
 func relay[Q any](m *images, contentType string, h relayed[Q]) httpapi.RawFunc[Q] {
@@ -47,8 +53,11 @@ func relay[Q any](m *images, contentType string, h relayed[Q]) httpapi.RawFunc[Q
 		conn, deadline := http.NewResponseController(w), time.Now().Add(httpapi.TimeoutOf(r.Context())+time.Second)
 		_, _ = conn.SetReadDeadline(deadline), conn.SetWriteDeadline(deadline)
 
+		var x exchange
+		defer func() { x.response.Free() }()
 		response, err := m.dispatch(r.WithContext(ctx), func(body []byte) ([]byte, error) {
-			return h(ctx, httpapi.CallerOf(ctx).Principal, q, body)
+			x.body = body
+			return h(ctx, httpapi.CallerOf(ctx).Principal, q, &x)
 		})
 		if err != nil {
 			httpapi.WriteError(w, err)
