@@ -169,6 +169,9 @@ func (s *File) freeIfEmpty(ctx context.Context, off, n int64) error {
 	if s.closed || ctx.Err() != nil {
 		return errors.Join(ctx.Err(), os.ErrClosed)
 	}
+	if s.keep.Load() { // the space was reserved in the meantime
+		return nil
+	}
 	extents, err := s.extents(off, n, false)
 	for _, e := range extents {
 		if !e.Mapped && err == nil {

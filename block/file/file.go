@@ -57,6 +57,8 @@ type Options struct {
 	Marker *SyncMarker
 	// KeepAllocated prevents discards from freeing the disk space of a file (see Allocate).
 	KeepAllocated bool
+	// ExtentHint is the extent size hint in bytes that Create gives a file on XFS; 0 = none.
+	ExtentHint int64
 }
 
 // File is an open store. It implements block.Device.
@@ -68,6 +70,7 @@ type File struct {
 	direct    bool
 	whyCached error      // why direct I/O is not possible although it was requested
 	fs        filesystem // zero for a block device
+	hint      int64      // the file's extent size hint, or 0
 	marker    *SyncMarker
 	memAlign  int
 	blockDev  bool
@@ -120,6 +123,9 @@ func Create(path string, size int64, o Options) (*File, error) {
 		_ = f.Close()
 		_ = os.Remove(path)
 		return nil, fmt.Errorf("create backing store %s: %w", path, wrap(err))
+	}
+	if err := setExtentHint(int(f.Fd()), o.ExtentHint); err != nil {
+		o.Logger.Warn("cannot set the extent size hint of a backing store", zap.String("store", path), zap.Error(err))
 	}
 	if err := f.Truncate(size); err != nil {
 		return undo(err)
@@ -203,7 +209,7 @@ func open(f *os.File, path string, o Options) (*File, error) {
 	info.Caps = block.Caps{WriteCache: o.Cache != Sync, ReadOnly: o.ReadOnly}
 	switch {
 	case st.Mode().IsRegular():
-		info.Size, s.fs = st.Size(), filesystemOf(fd)
+		info.Size, s.fs, s.hint = st.Size(), filesystemOf(fd), extentHintOf(fd)
 		if o.Room.contains(fd) {
 			s.room = o.Room
 		}
@@ -489,6 +495,16 @@ const opRead, opUnmap = "read", "unmap"
 var zeroes = sync.OnceValue(func() []byte { return block.Alloc(1 << 20) })
 
 func (s *File) zero(ctx context.Context, op string, off, n int64, fl block.Flags) error {
+	err := s.zeroRange(ctx, op, off, n, fl)
+	if err == nil && n > 0 && s.hint > 0 && fl&block.MayUnmap != 0 {
+		if err := s.freeEdges(ctx, off, n); err != nil && ctx.Err() == nil { // the range itself is freed
+			s.log.Warn("cannot free the unused space around a discarded range", zap.Error(err))
+		}
+	}
+	return err
+}
+
+func (s *File) zeroRange(ctx context.Context, op string, off, n int64, fl block.Flags) error {
 	if err := s.enter(ctx); err != nil {
 		return err
 	}

@@ -88,7 +88,7 @@ func (s *File) LeavesRoom() bool { return s.room != nil }
 
 // checkReserve returns an error for a write that would use the reserved space.
 func (s *File) checkReserve(off, n int64) error {
-	if s.room == nil || s.room.take(n) || s.hasSpace(off, n) {
+	if g := s.allocationOf(off, n); s.room == nil || s.room.take(g.to-g.from) || s.hasSpace(off, n) {
 		return nil
 	}
 	return fmt.Errorf("%w: the remaining space in %s is reserved for the cluster's own state", block.ErrNoSpace, s.room.dir)
