@@ -36,6 +36,10 @@ BENCH_volumes = $(call bench-program,bench,./test/bench,volumes)
 # -rows REGEXP, -reps 9, -time 700ms, -beside DIR with the binaries of another baseline, -profile COMMAND, -help.
 BENCH_commits = $(call bench-program,bench,./test/bench,commits)
 
+# A volume after random writes compared with a new one, and exports, verifications and rebuilds compared with the
+# I/O of hosts, as root: -rows 'aged|export|verify|rebuild', -reps 5, -size 3072, -help.
+BENCH_aged = $(call bench-program,bench,./test/bench,aged)
+
 # The cost of snapshots and encryption, compared with a plain volume: -rows REGEXP, -reps 15, -size 1024, -help.
 BENCH_snapshots = $(call bench-program,bench,./test/bench,snapshots)
 

@@ -96,6 +96,8 @@ func run(args, self []string, w io.Writer) error {
 			return volumes(args[1:], w)
 		case "snapshots":
 			return snapshots(args[1:], w)
+		case "aged":
+			return aged(args[1:], w)
 		case "commits":
 			return commits(args[1:], self, w)
 		}
