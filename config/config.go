@@ -75,7 +75,8 @@ type Storage struct {
 	KeepDeleted Duration `toml:"keep_deleted" comment:"How long a deleted volume can be undeleted, unless its space is needed earlier. 0s disables undelete. Use the same value on every node."`
 	WarnPercent int      `toml:"warn_percent" comment:"Fill level, in percent, at which status warns about the filesystem of dir or of data_dir. 0 disables the warning."`
 	// ActivityLogGiB is at least core.MinLogSize.
-	ActivityLogGiB int `toml:"activity_log_gib" comment:"Most data, from 16 to 16384 GiB, that a replica compares after a crash. Random writes are fastest if this size covers the whole volume. Use the same value on every node."`
+	ActivityLogGiB int  `toml:"activity_log_gib" comment:"Most data, from 16 to 16384 GiB, that a replica compares after a crash. Random writes are fastest if this size covers the whole volume. Use the same value on every node."`
+	ExtentHint     bool `toml:"extent_hint" comment:"Give new replicas on XFS an extent size hint of 64 KiB, which keeps them fast after random writes. A scattered write then takes up to 64 KiB of space."`
 	// KeyCommand is run by the storage worker, and for backup repositories by the control process (internal/volumekey).
 	KeyCommand string `toml:"key_command" comment:"Shell command that prints a secret of 64 hexadecimal digits, without which this node's encrypted replicas cannot be opened. It also protects the keys of backup repositories. Empty: the keys in data_dir are sufficient."`
 }
@@ -212,7 +213,7 @@ func Default() Config {
 		Listen: Listen{API: ":7420", Raft: ":7421", Gossip: ":7422",
 			ISCSI: []string{":3260"}, Arbiter: ":7423"},
 		Roles:   Roles{Storage: true, Host: true, Voter: true},
-		Storage: Storage{Cache: "direct", KeepDeleted: Duration(24 * time.Hour), WarnPercent: 80, ActivityLogGiB: 128},
+		Storage: Storage{Cache: "direct", KeepDeleted: Duration(24 * time.Hour), WarnPercent: 80, ActivityLogGiB: 128, ExtentHint: true},
 		ISCSI: ISCSI{IQNPrefix: "iqn.2026-11.io.blockhouse",
 			NopInterval: Duration(time.Second), NopTimeout: Duration(time.Second)},
 		Fence:    Fence{AgentDirs: []string{"/usr/local/sbin", "/usr/sbin", "/sbin"}, HoldOut: Duration(10 * time.Second)},

@@ -85,6 +85,8 @@ func (d *Device) whileOpen(call func() error) error {
 }
 
 // TakeActivity reports whether the device was read or written since the previous call.
+//
+// Deprecated: The budget of the node measures the I/O of hosts.
 func (d *Device) TakeActivity() bool { return d.used.Swap(false) }
 
 // direct reports whether a request needs only the inner device, which also refuses invalid ranges.

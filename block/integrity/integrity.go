@@ -36,6 +36,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/blockhouse-san/blockhouse/block"
+	"github.com/blockhouse-san/blockhouse/internal/budget"
 )
 
 // Options configures Open.
@@ -48,6 +49,8 @@ type Options struct {
 	// OnBad, if not nil, is called with the offset of each unit when it is first found to be
 	// damaged. It must not block.
 	OnBad func(off int64)
+	// Budget paces scrubs. nil means that only their rate limits them.
+	Budget *budget.Budget
 	// Holds means that space added by a resize may already contain data. That space is in doubt
 	// until it has been read once, as with the adopt argument of Format. Otherwise it must read as
 	// zeroes.

@@ -533,11 +533,18 @@ func TestScrub(t *testing.T) {
 	}
 	// The rate limit applies, a second scrub is refused, and a scrub can be stopped.
 	began := time.Now()
-	if s := run(60 << 20); s.State != "done" || time.Since(began) < 150*time.Millisecond {
-		t.Errorf("12 MiB at 60 MiB/s took %v: %+v", time.Since(began), s)
+	if s := run(10 << 20); s.State != "done" || time.Since(began) < 150*time.Millisecond {
+		t.Errorf("2 MiB of data at 10 MiB/s took %v: %+v", time.Since(began), s)
 	}
 	c := make(chan Scrub, 1)
-	if err := d.StartScrub(1<<20, func(s Scrub) { c <- s }); err != nil {
+	// A scrub that continues keeps its findings, and reads only the rest.
+	if err := d.ContinueScrub(Scrub{Began: began, Done: 3 * region, Bad: 7}, func(s Scrub) { c <- s }); err != nil {
+		t.Fatal(err)
+	}
+	if s := <-c; s.State != "done" || s.Bad != 8 || !s.Began.Equal(began) {
+		t.Errorf("after an interruption: %+v", s)
+	}
+	if err := d.StartScrub(64<<10, func(s Scrub) { c <- s }); err != nil {
 		t.Fatal(err)
 	}
 	if err := d.StartScrub(0, nil); !errors.Is(err, ErrScrubbing) {

@@ -3,10 +3,14 @@ package integrity
 import (
 	"context"
 	"errors"
+	"strings"
 	"sync"
 	"time"
 
 	"go.uber.org/zap"
+
+	"github.com/blockhouse-san/blockhouse/internal/budget"
+	"github.com/blockhouse-san/blockhouse/internal/env"
 )
 
 // Scrub is the status of one verification pass over the whole store.
@@ -46,10 +50,16 @@ func (s *scrubber) end() {
 // ErrScrubbing means that a scrub is already running.
 var ErrScrubbing = errors.New("a scrub is already running")
 
-// StartScrub verifies every unit in the background, at no more than rate bytes per second (0 = no
+// StartScrub verifies every unit in the background, at no more than rate bytes of data per second (0 = no
 // limit). Damage is counted and reported as for a read, and does not stop the scrub. If done is not
 // nil, it is called once when the scrub ends.
 func (d *Device) StartScrub(rate int64, done func(Scrub)) error {
+	return d.ContinueScrub(Scrub{Began: time.Now(), Rate: rate}, done)
+}
+
+// ContinueScrub is like StartScrub, but continues a scrub that an earlier process has begun. It keeps the start
+// time, the rate and the findings of earlier, and skips the bytes that are done.
+func (d *Device) ContinueScrub(earlier Scrub, done func(Scrub)) error {
 	s := &d.scrub
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -61,16 +71,20 @@ func (d *Device) StartScrub(rate int64, done func(Scrub)) error {
 	}
 	ctx, cancel := context.WithCancel(context.Background())
 	s.stop = cancel
-	s.now = Scrub{State: "running", Began: time.Now(), Size: d.g.Load().size, Rate: rate}
+	start := Scrub{State: "running", Began: earlier.Began, Done: earlier.Done, Size: d.g.Load().size, Bad: earlier.Bad,
+		Rate: earlier.Rate, Error: earlier.Error}
+	s.now = start
 	d.wg.Go(func() {
 		defer cancel()
-		err := d.pass(ctx, rate)
+		err := d.pass(ctx, start)
 		s.mu.Lock()
 		s.stop = nil
 		s.now.Ended = time.Now()
 		switch {
-		case err == nil:
+		case err == nil && s.now.Error == "":
 			s.now.State = "done"
+		case err == nil: // some piece was unreadable
+			s.now.State = "failed"
 		case ctx.Err() != nil:
 			s.now.State = "stopped"
 		default:
@@ -98,39 +112,55 @@ func (d *Device) StopScrub() bool {
 	return true
 }
 
-func (d *Device) pass(ctx context.Context, rate int64) error {
-	began := time.Now()
-	var unread error
-	for off := int64(0); off < d.g.Load().size; off += piece {
-		n := min(piece, d.g.Load().size-off)
-		bad, err := d.scan(ctx, off, n)
-		if ctx.Err() != nil {
-			return ctx.Err()
-		}
-		if err != nil {
-			// A read error is as serious as a mismatch. Record it and continue with the rest.
-			unread = errors.Join(truncateError(unread), err)
-			if d.Failed() != nil || ctx.Err() != nil {
-				return err
-			}
-		}
-		d.scrub.mu.Lock()
-		d.scrub.now.Done, d.scrub.now.Bad = off+n, d.scrub.now.Bad+uint64(bad)
-		d.scrub.mu.Unlock()
-		if rate > 0 {
-			due := time.Duration(float64(off+n) / float64(rate) * float64(time.Second))
-			if !pause(ctx, due-time.Since(began)) {
-				return ctx.Err()
-			}
-		}
-	}
-	return unread
+func (d *Device) pass(ctx context.Context, start Scrub) error {
+	walk := budget.Walk{Budget: d.o.Budget, Clock: env.Real{}, From: start.Done, Size: start.Size, Rate: start.Rate,
+		Hole: d.intactHole, Check: d.scrubPiece, Advance: func(done int64) {
+			d.scrub.mu.Lock()
+			defer d.scrub.mu.Unlock()
+			d.scrub.now.Done = done
+		}}
+	return walk.Run(ctx)
 }
 
-// truncateError truncates an error message to keep a list of joined errors short.
-func truncateError(err error) error {
-	if err != nil && len(err.Error()) > 200 {
-		return errors.New(err.Error()[:200] + " …")
+// intactHole returns how many bytes at the start of a range are a hole with matching entries. It stops at units
+// that are listed as damaged, because only a scan clears them.
+func (d *Device) intactHole(ctx context.Context, off, n int64) (int64, error) {
+	es, err := d.Extents(ctx, off, n)
+	if err != nil || es[0].Mapped || !d.data.Info().Caps.UnmapZeroes {
+		return 0, nil //nolint:nilerr // the scan reports the error, if it matters
 	}
-	return err
+	u, k, _, _ := d.span(off, es[0].Len)
+	d.st.Lock()
+	defer d.st.Unlock()
+	if d.st.damaged.overlaps(u, u+k) || es[0].Len < min(n, piece) {
+		return 0, nil
+	}
+	d.verified.Add(uint64(k))
+	return es[0].Len, nil
+}
+
+// scrubPiece scans one piece. A read error is as serious as a mismatch, so it is recorded, and the scrub continues.
+func (d *Device) scrubPiece(ctx context.Context, off, n int64) error {
+	bad, err := d.scan(ctx, off, n)
+	if ctx.Err() != nil {
+		return ctx.Err()
+	}
+	if err != nil && d.Failed() != nil {
+		return err
+	}
+	s := &d.scrub
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.now.Bad += uint64(bad); err != nil {
+		s.now.Error = strings.TrimPrefix(truncate(s.now.Error)+"\n"+err.Error(), "\n")
+	}
+	return nil
+}
+
+// truncate shortens a list of error messages.
+func truncate(text string) string {
+	if len(text) > 200 {
+		return text[:200] + " …"
+	}
+	return text
 }

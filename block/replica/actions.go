@@ -133,6 +133,9 @@ func (v *Volume) actionDone(a *core.Action, r core.Result) {
 			b.b.Free()
 		}
 	}
+	if v.mu.secondary && (a.Kind == core.Write || a.Kind == core.Flush) {
+		v.o.Budget.Observe(r.Took)
+	}
 	v.workDone()
 	v.mu.m.Done(a.ID, r, 0)
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"sync"
+	"time"
 
 	"github.com/blockhouse-san/blockhouse/block"
 	"github.com/blockhouse-san/blockhouse/block/replica/core"
@@ -33,11 +34,13 @@ type directCommand struct {
 	late   bool // it is being retried
 	cached bool // tryBeginCached has counted it
 	end    block.Ender
+	began  time.Time // for budget.Budget.End
 }
 
 // Ended implements block.Ender. After a checksum error it retries a read without block.Vouched,
 // because no other replica could supply a block that the backing store cannot verify.
 func (x *directCommand) Ended(err error, now env.Boot) {
+	x.d.v.o.Budget.End(x.began)
 	if !x.write && errors.Is(err, block.ErrChecksum) {
 		x.late = true
 		go func() {
@@ -144,9 +147,9 @@ func (d *device) submitDirect(cs []*directCommand) {
 		return
 	}
 	b := block.NewBatch(&d.gate, len(cs))
-	info := d.Info()
+	info, began := d.Info(), d.v.o.Budget.Begin()
 	for _, x := range cs {
-		x.b = b
+		x.b, x.began = b, began
 		switch err := info.Check(x.off, int64(len(x.p))); {
 		case err != nil:
 			x.Ended(err, d.v.o.Clock.Now())

@@ -116,6 +116,7 @@ func (d *device) ReadAt(ctx context.Context, p []byte, off int64) error {
 	direct, err := d.enter(ctx, off, int64(len(p)))
 	if direct {
 		defer d.gate.RUnlock()
+		defer d.v.o.Budget.End(d.v.o.Budget.Begin())
 		return d.store.ReadAt(ctx, p, off)
 	}
 	if err != nil || len(p) == 0 {
@@ -128,6 +129,7 @@ func (d *device) WriteAt(ctx context.Context, p []byte, off int64, fl block.Flag
 	direct, err := d.enter(ctx, off, int64(len(p)))
 	if direct {
 		defer d.gate.RUnlock()
+		defer d.v.o.Budget.End(d.v.o.Budget.Begin())
 		return d.v.writeDirect(fl, func() error { return d.store.WriteAt(ctx, p, off, fl) })
 	}
 	if err != nil || len(p) == 0 {
@@ -140,6 +142,7 @@ func (d *device) Flush(ctx context.Context) error {
 	direct, err := d.enter(ctx, 0, 0)
 	if direct {
 		defer d.gate.RUnlock()
+		defer d.v.o.Budget.End(d.v.o.Budget.Begin())
 		return d.v.flushDirect(func() error { return d.store.Flush(ctx) })
 	}
 	if err != nil {

@@ -16,6 +16,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/block/replica/core"
 	"github.com/blockhouse-san/blockhouse/block/replica/wire"
+	"github.com/blockhouse-san/blockhouse/internal/clusterformat"
 	"github.com/blockhouse-san/blockhouse/internal/connlimit"
 	"github.com/blockhouse-san/blockhouse/internal/env"
 	"github.com/blockhouse-san/blockhouse/internal/multihome"
@@ -189,7 +190,10 @@ func (m *Mesh) serveConn(raw net.Conn) {
 		}
 		return
 	}
-	v.join(h.Node, h.Incarnation, c, bufio.NewReaderSize(c, outBuf), m.hello(h.Volume))
+	answer := v.streamHello()
+	answer.Admits = answer.Admits && h.Admits
+	h.Admits = answer.Admits
+	v.join(h, c, answer)
 }
 
 // acceptHello authenticates a connection. It returns no hello if the connection uses one of the
@@ -343,14 +347,13 @@ func (m *Mesh) connect(ctx context.Context, node string) (*tls.Conn, error) {
 	return multihome.Handshake(ctx, raw, wholeRecords(m.o.Client(node)))
 }
 
-// dial opens a volume's stream to a node, and returns the connection and the peer's hello.
-func (m *Mesh) dial(ctx context.Context, node, volume string) (*tls.Conn, *wire.Hello, error) {
+// dial opens a volume's stream to a node with the hello h, and returns the connection and the peer's hello.
+func (m *Mesh) dial(ctx context.Context, node string, h *wire.Hello) (*tls.Conn, *wire.Hello, error) {
 	c, err := m.connect(ctx, node)
 	if err != nil {
 		return nil, nil, err
 	}
-	raw := c.NetConn()
-	h := m.hello(volume)
+	raw, volume := c.NetConn(), h.Volume
 	if err = wire.WriteHello(c, h); err == nil {
 		h, err = wire.ReadHello(c)
 	}
@@ -458,7 +461,7 @@ func (v *Volume) maintainStream(ctx context.Context, node string) {
 				return
 			}
 		}
-		c, h, err := m.dial(ctx, node, v.o.Config.UUID)
+		c, h, err := m.dial(ctx, node, v.streamHello())
 		var op *net.OpError
 		r.recordAttempt(!errors.As(err, &op))
 		if err != nil {
@@ -474,18 +477,26 @@ func (v *Volume) maintainStream(ctx context.Context, node string) {
 		if err == nil {
 			said = ""
 			quit := context.AfterFunc(ctx, func() { _ = c.NetConn().Close() })
-			v.join(node, h.Incarnation, c, bufio.NewReaderSize(c, outBuf), nil)
+			v.join(h, c, nil)
 			quit()
 		}
 	}
 }
 
-// join makes a connection the stream to a node and serves it until it closes. It first closes any
+// streamHello returns the hello with which this replica opens or accepts a stream.
+func (v *Volume) streamHello() *wire.Hello {
+	h := v.o.Mesh.hello(v.o.Config.UUID)
+	h.Admits = v.o.ClusterFormat() >= clusterformat.ResyncAdmission
+	return h
+}
+
+// join makes a connection the stream to the node of peer and serves it until it closes. It first closes any
 // older stream to the node and waits until everything read from that stream has been handled. If
 // answer is not nil, it is sent before any other message.
-func (v *Volume) join(node, incarnation string, c *tls.Conn, r *bufio.Reader, answer *wire.Hello) {
-	s := newStream(v, node, c, r)
-	if !v.install(s, incarnation, answer) {
+func (v *Volume) join(peer *wire.Hello, c *tls.Conn, answer *wire.Hello) {
+	s := newStream(v, peer.Node, c, bufio.NewReaderSize(c, outBuf))
+	s.admits = peer.Admits
+	if !v.install(s, peer.Incarnation, answer) {
 		s.kill()
 		return
 	}

@@ -20,7 +20,7 @@ func TestMeshRefusesOthers(t *testing.T) {
 
 	for name, why := range map[string]string{"c": "node c does not have a replica", "b": "certificate, which was issued to c"} {
 		c.mesh.o.Node = name
-		if conn, _, err := c.mesh.dial(ctx, "a", l.record().UUID); err == nil || !strings.Contains(err.Error(), why) {
+		if conn, _, err := c.mesh.dial(ctx, "a", c.v.streamHello()); err == nil || !strings.Contains(err.Error(), why) {
 			t.Errorf("c says that it is %s, and has a stream: %v, %v", name, conn != nil, err)
 		}
 		got, err := c.mesh.Ask(ctx, "a", l.record().UUID, []byte(`{}`))

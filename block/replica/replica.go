@@ -17,6 +17,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/block"
 	"github.com/blockhouse-san/blockhouse/block/file"
 	"github.com/blockhouse-san/blockhouse/block/replica/core"
+	"github.com/blockhouse-san/blockhouse/internal/budget"
 	"github.com/blockhouse-san/blockhouse/internal/env"
 )
 
@@ -94,6 +95,9 @@ type Options struct {
 	// KeepDisputed makes VerifyFrom report the readable blocks that only the choice of its node would
 	// overwrite, so that the caller can set those replicas aside. It applies from cluster format 4.
 	KeepDisputed bool
+	// Budget admits the resyncs and verifications of all volumes on the disk of Store. If it is nil, the
+	// replica has that disk to itself.
+	Budget *budget.Budget
 
 	forget  func() error // for tests: injects a metadata write error
 	extents int          // for tests: core.Options.Extents
@@ -144,15 +148,17 @@ type State struct {
 
 // Peer is the primary's view of another replica.
 type Peer struct {
-	Node      string        `json:"node"`
-	InSync    bool          `json:"in_sync"`
-	Connected bool          `json:"connected"`
-	Syncing   bool          `json:"syncing,omitempty"`
-	Dirty     int64         `json:"dirty"`          // bytes still to compare and copy
-	Done      int64         `json:"done,omitempty"` // bytes compared in this resync
-	Sent      int64         `json:"sent,omitempty"` // bytes of Done that differed and were copied
-	Rate      int64         `json:"rate,omitempty"` // bytes compared per second
-	ETA       time.Duration `json:"eta,omitempty"`  // at that rate
+	Node      string `json:"node"`
+	InSync    bool   `json:"in_sync"`
+	Connected bool   `json:"connected"`
+	Syncing   bool   `json:"syncing,omitempty"`
+	// Queued means that the resync waits for those of other volumes. It is reported since cluster format 5.
+	Queued bool          `json:"queued,omitempty"`
+	Dirty  int64         `json:"dirty"`          // bytes still to compare and copy
+	Done   int64         `json:"done,omitempty"` // bytes compared in this resync
+	Sent   int64         `json:"sent,omitempty"` // bytes of Done that differed and were copied
+	Rate   int64         `json:"rate,omitempty"` // bytes compared per second
+	ETA    time.Duration `json:"eta,omitempty"`  // at that rate
 	// Unread is the length of a range at UnreadAt that the peer needs but that cannot be read
 	// locally. More unreadable data may follow it.
 	Unread   int64 `json:"unread,omitempty"`
@@ -178,4 +184,7 @@ type Verify struct {
 	From  string `json:"from,omitempty"` // replica that an operator declared correct
 	Rate  int64  `json:"rate"`           // bytes per second, 0 = no limit
 	Error string `json:"error,omitempty"`
+	// Interrupted is set with the state failed if the primary has changed or a replica has left, so that
+	// ContinueVerify can finish the work. It is reported since cluster format 5.
+	Interrupted bool `json:"interrupted,omitempty"`
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/block"
 	"github.com/blockhouse-san/blockhouse/block/replica/core"
+	"github.com/blockhouse-san/blockhouse/internal/clusterformat"
 	"github.com/blockhouse-san/blockhouse/internal/env"
 )
 
@@ -45,8 +46,9 @@ func (v *Volume) updateState() {
 		q := Peer{Node: p.Node, InSync: p.InSync, Connected: p.Connected, Syncing: p.Syncing, Dirty: p.Dirty,
 			Done: p.Done, Sent: p.Sent, Mended: blocks(p.Repaired),
 			Unread: p.Unread.Len, UnreadAt: p.Unread.Off, Failures: p.Failures, LastError: p.LastError}
+		q.Queued = v.mu.source.waits(p.Node) && v.o.ClusterFormat() >= clusterformat.ResyncAdmission
 		all += q.Mended
-		if s := v.mu.peers[p.Node]; s != nil && p.Syncing && s.rate > 0 {
+		if s := v.mu.peers[p.Node]; s != nil && p.Syncing && !q.Queued && s.rate > 0 {
 			q.Rate, q.ETA = s.rate, time.Duration(float64(p.Dirty)/float64(s.rate)*float64(time.Second))
 		}
 		st.Peers = append(st.Peers, q)
@@ -76,7 +78,7 @@ func (v *Volume) updateState() {
 	for i := 0; !tell && i < len(st.Peers); i++ {
 		a, b := &old.Peers[i], &st.Peers[i]
 		tell = a.Node != b.Node || a.InSync != b.InSync || a.Connected != b.Connected || a.Syncing != b.Syncing ||
-			a.Failures != b.Failures
+			a.Queued != b.Queued || a.Failures != b.Failures
 	}
 	if old.Role != st.Role || began {
 		v.log.Info("replica role changed", zap.String("role", string(st.Role)), zap.Uint64("epoch", st.Epoch),

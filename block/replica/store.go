@@ -169,10 +169,10 @@ func digest(b []byte) (crc uint32, hash [2]uint32) {
 
 var zeroDigest = sync.OnceValues(func() (uint32, [2]uint32) { return digest(make([]byte, core.SumSize)) })
 
-// isHole reports whether a piece of a verification is unallocated, and so need not be read. Shorter
-// ranges are always read, because a resync has skipped its holes, and a repair follows a read error.
+// isHole reports whether a range is unallocated, and so need not be read, as on a replica that is being rebuilt.
+// Short ranges are always read, because they belong to a repair after a read error.
 func isHole(ctx context.Context, d block.Device, off, n int64) bool {
-	if n != verifyPiece {
+	if n%core.ChunkSize != 0 {
 		return false
 	}
 	found, err := holes(ctx, d, off, n)

@@ -45,6 +45,8 @@ type stream struct {
 	end  chan struct{} // closed by kill
 	once sync.Once
 
+	admits bool // both ends exchange core.MsgQueue and core.MsgAdmit
+
 	reader  takeover.Guard
 	readErr chan error // receives the result of the last reader
 
@@ -266,7 +268,9 @@ func (s *stream) read() error {
 			v.mu.m.SetReadLoad(*load)
 		}
 		for i := range msgs {
-			v.mu.m.Receive(s.peer, &msgs[i], now)
+			if !v.receiveAdmission(s, &msgs[i]) {
+				v.mu.m.Receive(s.peer, &msgs[i], now)
+			}
 		}
 		own := v.pump(room[:0])
 		v.release()

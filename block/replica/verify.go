@@ -10,6 +10,8 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/block"
 	"github.com/blockhouse-san/blockhouse/block/replica/core"
+	"github.com/blockhouse-san/blockhouse/internal/budget"
+	"github.com/blockhouse-san/blockhouse/internal/clusterformat"
 )
 
 // errVerifying is returned because only one verification may run at a time.
@@ -24,8 +26,15 @@ func (v *Volume) Verify(rate int64) error { return v.VerifyFrom(rate, "") }
 // VerifyFrom is like Verify, but wherever the replicas differ, the replica on node is taken as
 // correct. That replica must be in sync. An empty node selects no replica.
 func (v *Volume) VerifyFrom(rate int64, node string) error {
+	return v.ContinueVerify(Verify{Began: v.o.Clock.Wall(), Rate: rate, From: node})
+}
+
+// ContinueVerify is like VerifyFrom, but continues a verification that any primary has begun. It keeps the start
+// time, the options and the findings of earlier, and skips the bytes that are done.
+func (v *Volume) ContinueVerify(earlier Verify) error {
 	v.mu.Lock()
 	defer v.mu.Unlock()
+	node := earlier.From
 	known := node == "" || node == v.o.Node
 	for _, p := range v.mu.st.Peers {
 		known = known || p.Node == node && p.InSync
@@ -42,18 +51,24 @@ func (v *Volume) VerifyFrom(rate int64, node string) error {
 	}
 	ctx, stop := context.WithCancel(v.run)
 	v.mu.stopping = stop
-	v.mu.verify = Verify{State: "running", Began: v.o.Clock.Wall(), Size: v.dev.size.Load(), Rate: rate, From: node}
+	v.mu.verify = Verify{State: "running", Began: earlier.Began, Done: earlier.Done, Size: v.dev.size.Load(),
+		Differ: earlier.Differ, Open: earlier.Open, Rate: earlier.Rate, From: node, Error: earlier.Error}
+	c := &comparer{v: v, start: v.mu.verify, resumable: v.o.ClusterFormat() >= clusterformat.VerificationProgress}
 	v.mu.m.KeepDisputed(v.o.KeepDisputed)
 	v.mu.m.Compare(node)
 	v.wg.Go(func() {
 		defer stop()
-		err := v.compare(ctx, rate)
+		err := c.run(ctx)
 		v.mu.Lock()
 		r := &v.mu.verify
 		v.mu.stopping, r.Ended = nil, v.o.Clock.Wall()
 		switch {
-		case err == nil:
+		case err == nil && r.Error == "":
 			r.State = "done"
+		case err == nil: // some range was unreadable
+			r.State = "failed"
+		case c.resumable && (v.mu.closing || errors.Is(err, block.ErrFenced) || errors.Is(err, errReplicaLeft)):
+			r.State, r.Interrupted = "failed", true // Error keeps any unreadable range
 		case ctx.Err() != nil:
 			r.State = "stopped"
 		default:
@@ -78,61 +93,94 @@ func (v *Volume) StopVerify() bool {
 	return true
 }
 
-// verifyRange makes the replicas of a range equal. If several replicas are damaged in different
-// places, it splits the range, because each smaller range may still be intact on one of them.
-func (v *Volume) verifyRange(ctx context.Context, off, n int64) (differ int64, err error) {
-	differ, err = v.submit(core.Verify, nil, off, n, 0)
-	for try := 0; n <= core.SumSize && errors.Is(err, core.ErrMedium) && try < 3; try++ {
-		// The error may also mean that a replica has just been dropped, so retry.
-		if err := v.o.Clock.Sleep(ctx, time.Second); err != nil {
-			return 0, err
-		}
-		differ, err = v.submit(core.Verify, nil, off, n, 0)
-	}
-	if n <= core.SumSize || !errors.Is(err, core.ErrMedium) {
-		if errors.Is(err, core.ErrMedium) {
-			err = fmt.Errorf("range [%d,+%d) is unreadable on every replica: %w", off, n, err)
-		}
-		return differ, err
-	}
-	h := (n/2 + core.SumSize - 1) / core.SumSize * core.SumSize
-	a, err := v.verifyRange(ctx, off, h)
-	if err != nil {
-		return a, err
-	}
-	b, err := v.verifyRange(ctx, off+h, n-h)
-	return a + b, err
+// verifyPiece is the number of bytes that a verification compares at a time.
+const verifyPiece = budget.Piece
+
+var errReplicaLeft = errors.New("a replica has fallen out of sync")
+
+// comparer runs one verification. Each piece is compared under the range lock, so that a concurrent write
+// cannot appear as a difference.
+type comparer struct {
+	v     *Volume
+	start Verify
+	// resumable is set if the cluster continues an interrupted verification. The verification then ends when a
+	// replica leaves, instead of passing over that replica.
+	resumable bool
+
+	replicas int // the most replicas that any piece has had; guarded by Volume.mu
 }
 
-// verifyPiece is the number of bytes that a verification compares at a time.
-const verifyPiece = 1 << 20
+func (c *comparer) run(ctx context.Context) error {
+	v := c.v
+	walk := budget.Walk{Budget: v.o.Budget, Clock: v.o.Clock, From: c.start.Done, Size: c.start.Size, Rate: c.start.Rate,
+		Hole: c.commonHole, Check: c.check, Advance: func(done int64) {
+			v.mu.Lock()
+			defer v.mu.Unlock()
+			v.mu.verify.Done = done
+		}}
+	return walk.Run(ctx)
+}
 
-// compare verifies the volume piece by piece. Each piece is compared under the range lock, so that
-// a concurrent write cannot appear as a difference.
-func (v *Volume) compare(ctx context.Context, rate int64) error {
-	var unread error
-	began := v.o.Clock.Now()
-	size := v.dev.Info().Size
-	for off := int64(0); off < size; off += verifyPiece {
-		n := min(verifyPiece, size-off)
-		at := v.o.Clock.Now()
-		differ, err := v.verifyRange(ctx, off, n)
-		if errors.Is(err, core.ErrMedium) {
-			unread = err // continue with the rest
-		} else if err != nil {
-			return err
-		}
-		v.mu.Lock()
-		v.mu.verify.Done, v.mu.verify.Differ, v.mu.verify.Open = off+n, v.mu.verify.Differ+differ, v.mu.m.Differing()
-		v.mu.Unlock()
-		now := v.o.Clock.Now()
-		wait := now.Sub(at) // leave half of the time for other I/O
-		if rate > 0 {
-			wait = time.Duration(float64(off+n)/float64(rate)*float64(time.Second)) - now.Sub(began)
-		}
-		if err := v.o.Clock.Sleep(ctx, wait); err != nil {
-			return err
-		}
+// commonHole returns how many bytes at the start of a range are unallocated on all in-sync replicas. It asks
+// the other replicas only about a range that is a hole here.
+func (c *comparer) commonHole(ctx context.Context, off, n int64) (int64, error) {
+	local, err := holes(ctx, c.v.o.Store, off, n)
+	if err != nil || len(local) == 0 || local[0].Off != off || local[0].Len < min(n, verifyPiece) {
+		return 0, nil //nolint:nilerr // the comparison reports the error, if it matters
 	}
-	return unread
+	found, err := c.submit(core.Holes, off, local[0].Len)
+	return found.hole, err
+}
+
+// submit runs an operation on all in-sync replicas, and records its findings.
+func (c *comparer) submit(k core.Kind, off, n int64) (finding, error) {
+	v := c.v
+	v.mu.Lock()
+	expected := c.replicas
+	v.mu.Unlock()
+	found, err := v.submit(k, nil, off, n, 0)
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	c.replicas = max(c.replicas, found.replicas)
+	v.mu.verify.Differ, v.mu.verify.Open = v.mu.verify.Differ+found.differ, c.start.Open+v.mu.m.Differing()
+	if err == nil && c.resumable && found.replicas < expected {
+		err = errReplicaLeft
+	}
+	return found, err
+}
+
+// compare makes the replicas of a range equal. If several replicas are damaged in different places, it splits
+// the range, because each smaller range may still be intact on one of them.
+func (c *comparer) compare(ctx context.Context, off, n int64) error {
+	_, err := c.submit(core.Verify, off, n)
+	for try := 0; n <= core.SumSize && errors.Is(err, core.ErrMedium) && try < 3; try++ {
+		// The error may also mean that a replica has just been dropped, so retry.
+		if err := c.v.o.Clock.Sleep(ctx, time.Second); err != nil {
+			return err
+		}
+		_, err = c.submit(core.Verify, off, n)
+	}
+	switch {
+	case !errors.Is(err, core.ErrMedium):
+		return err
+	case n <= core.SumSize:
+		return fmt.Errorf("range [%d,+%d) is unreadable on every replica: %w", off, n, err)
+	}
+	h := (n/2 + core.SumSize - 1) / core.SumSize * core.SumSize
+	if err := c.compare(ctx, off, h); err != nil {
+		return err
+	}
+	return c.compare(ctx, off+h, n-h)
+}
+
+// check compares one piece. The verification continues after a piece that no replica can read.
+func (c *comparer) check(ctx context.Context, off, n int64) error {
+	err := c.compare(ctx, off, n)
+	if !errors.Is(err, core.ErrMedium) {
+		return err
+	}
+	c.v.mu.Lock()
+	defer c.v.mu.Unlock()
+	c.v.mu.verify.Error = err.Error()
+	return nil
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/block"
 	"github.com/blockhouse-san/blockhouse/block/replica/core"
 	"github.com/blockhouse-san/blockhouse/block/replica/meta"
+	"github.com/blockhouse-san/blockhouse/internal/budget"
 	"github.com/blockhouse-san/blockhouse/internal/durable"
 	"github.com/blockhouse-san/blockhouse/internal/env"
 )
@@ -39,6 +40,8 @@ type Volume struct {
 	todo    chan struct{} // signals pending metadata updates
 	news    chan struct{} // signals that inbox must be passed to core
 	changed chan struct{} // signals that OnState must be called
+	// budgeted signals that a resync or one of its windows has changed.
+	budgeted chan struct{}
 
 	writes  storeLatency // of the writes without FUA to the local backing store
 	syncs   storeLatency // of its flushes and its writes with FUA
@@ -82,7 +85,10 @@ type Volume struct {
 		sampled  env.Boot
 		verify   Verify
 		stopping context.CancelFunc // cancels the running verification
-		pacer    pacer
+
+		source      resyncSource
+		destination resyncDestination
+		secondary   bool // this replica is in sync and follows a primary, so hosts wait for its writes
 
 		comparison comparisonProgress
 	}
@@ -110,15 +116,21 @@ type buffer struct {
 
 // op is a device call that is waiting for its Answer.
 type op struct {
-	done   chan struct{}
-	over   bool        // guarded by Volume.mu, like waits
-	waits  bool        // a goroutine is waiting on done
-	end    block.Ender // callback of an asynchronous call, or nil
-	data   []byte
-	loose  bool // its data may still be in a stream's queue
-	err    error
-	differ int64
-	began  time.Time // set only during a resync
+	done  chan struct{}
+	over  bool        // guarded by Volume.mu, like waits
+	waits bool        // a goroutine is waiting on done
+	end   block.Ender // callback of an asynchronous call, or nil
+	data  []byte
+	loose bool // its data may still be in a stream's queue
+	err   error
+	found finding
+	began time.Time // for budget.Budget.End
+}
+
+// finding holds the fields of a core.Answer that describe the replicas.
+type finding struct {
+	differ, hole int64
+	replicas     int
 }
 
 var opPool = sync.Pool{New: func() any { return &op{done: make(chan struct{}, 1)} }}
@@ -135,11 +147,15 @@ func Open(ctx context.Context, o Options) (*Volume, error) {
 	if o.ClusterFormat == nil {
 		o.ClusterFormat = func() uint32 { return core.FormatWithHoles }
 	}
+	if o.Budget == nil {
+		o.Budget = new(budget.Budget)
+	}
 	if o.OnState == nil {
 		o.OnState = func() {}
 	}
 	v := &Volume{o: o, log: o.Log.With(zap.String("volume", o.Config.UUID)),
-		todo: make(chan struct{}, 1), news: make(chan struct{}, 1), changed: make(chan struct{}, 1)}
+		todo: make(chan struct{}, 1), news: make(chan struct{}, 1), changed: make(chan struct{}, 1),
+		budgeted: make(chan struct{}, 1)}
 	v.dev = newDevice(v, o.Store)
 	known, fresh, err := v.openMetadata()
 	if err != nil {
@@ -161,6 +177,7 @@ func Open(ctx context.Context, o Options) (*Volume, error) {
 		member = member.WithLogSize(o.LogSize)
 	}
 	v.mu.m = core.New(member.WithLease(o.Lease), known, now)
+	v.mu.m.SetResync(0, now) // until the budgets admit one
 	v.mu.since = now
 	// A sole replica has no activity log, so core cannot detect whether it has lost writes.
 	v.mu.lost = len(o.Config.Members()) == 1 && known.MayHaveLostWrites(o.Boot) && o.Store.Info().Caps.WriteCache
@@ -295,6 +312,9 @@ func (v *Volume) control() {
 		select {
 		case <-v.run.Done():
 			return
+		case <-v.budgeted:
+			v.event(func(env.Boot) {})
+			continue
 		case <-v.news:
 		}
 		v.inbox.Lock()
@@ -309,6 +329,7 @@ func (v *Volume) control() {
 			v.mu.Unlock()
 		}
 		v.event(func(now env.Boot) {
+			v.mu.secondary = cfg.InSync(v.o.Node) && cfg.Primary != v.o.Node
 			v.mu.m.SuspendHandover(suspended)
 			v.mu.m.Resign(resigns)
 			v.mu.m.Configure(cfg, now)
@@ -332,6 +353,7 @@ func (v *Volume) event(f func(now env.Boot)) {
 	v.mu.m.UseFormat(v.o.ClusterFormat())
 	v.mu.now = now
 	f(now)
+	v.admit(now)
 	v.pump(nil)
 	v.mu.now = 0
 	v.updateState()
@@ -359,10 +381,7 @@ func (v *Volume) pump(own []core.Action) []core.Action {
 	}
 	for i := range r.Sends {
 		if s := v.mu.streams[r.Sends[i].To]; s != nil {
-			s.send(&r.Sends[i])
-			if !slices.Contains(v.mu.unsent, s) {
-				v.mu.unsent = append(v.mu.unsent, s)
-			}
+			v.send(s, &r.Sends[i])
 		}
 	}
 	for i := range r.Actions {
@@ -390,15 +409,16 @@ func (v *Volume) pump(own []core.Action) []core.Action {
 		o := v.mu.ops[a.ID-1]
 		v.mu.ops[a.ID-1] = nil
 		v.mu.idle = append(v.mu.idle, int(a.ID-1))
-		o.over, o.err, o.differ = true, a.Err, a.Differ
+		o.over, o.err, o.found = true, a.Err, finding{a.Differ, a.Hole, a.Replicas}
 		if a.Cut != nil {
 			v.cutting.Load().cut = a.Cut
 		}
-		if !o.began.IsZero() {
-			v.mu.pacer.observe(time.Since(o.began))
-		}
+		v.o.Budget.End(o.began)
 		o.loose = a.Err != nil || len(v.mu.leaving) > 0
 		v.completeOp(o)
+	}
+	if v.resyncChanged() {
+		v.wakeForBudget()
 	}
 	if r.Ages != nil && v.o.Ages != nil {
 		v.o.Ages(*r.Ages)
@@ -421,6 +441,14 @@ func (v *Volume) pump(own []core.Action) []core.Action {
 		v.mu.timer.Reset(max(0, v.mu.wake.Sub(now)))
 	}
 	return own
+}
+
+// send queues a message, which release sends. The caller holds mu.
+func (v *Volume) send(s *stream, m *core.Send) {
+	s.send(m)
+	if !slices.Contains(v.mu.unsent, s) {
+		v.mu.unsent = append(v.mu.unsent, s)
+	}
 }
 
 // tickGrid is the interval of the moments at which all volumes tick. It equals the interval of their
@@ -515,9 +543,8 @@ func (v *Volume) begin(k core.Kind, p []byte, off, n int64, fl block.Flags, end 
 	}
 	o := opPool.Get().(*op)
 	o.end, o.data = end, p
-	v.mu.pacer.begun++
-	if len(v.mu.peers) > 0 {
-		o.began = time.Now()
+	if k != core.Verify && k != core.Holes {
+		o.began = v.o.Budget.Begin()
 	}
 	id := len(v.mu.ops)
 	if k := len(v.mu.idle); k > 0 {
@@ -534,10 +561,10 @@ func (v *Volume) begin(k core.Kind, p []byte, off, n int64, fl block.Flags, end 
 }
 
 // submit runs an operation and waits for its result. When it returns, p is no longer in use.
-func (v *Volume) submit(k core.Kind, p []byte, off, n int64, fl block.Flags) (differ int64, err error) {
+func (v *Volume) submit(k core.Kind, p []byte, off, n int64, fl block.Flags) (found finding, err error) {
 	o, err := v.begin(k, p, off, n, fl, nil)
 	if err != nil {
-		return 0, err
+		return found, err
 	}
 	v.mu.m.Push()
 	var one [1]core.Action
@@ -567,15 +594,15 @@ func (v *Volume) free(o *op) {
 }
 
 // result returns the outcome of an operation and releases its buffer to the owner.
-func (v *Volume) result(o *op) (differ int64, err error) {
+func (v *Volume) result(o *op) (found finding, err error) {
 	v.free(o)
-	differ, err = o.differ, o.err
+	found, err = o.found, o.err
 	*o = op{done: o.done}
 	opPool.Put(o)
 	if errors.Is(err, core.ErrNotServing) {
 		err = fmt.Errorf("%w: %w", block.ErrFenced, err)
 	}
-	return differ, err
+	return found, err
 }
 
 // start submits an operation to core. A later push sends and executes it.
@@ -772,6 +799,7 @@ func (v *Volume) finishClose() error {
 	for v.mu.running > 0 {
 		v.mu.quiet.Wait()
 	}
+	v.leaveBudget()
 	for i, o := range v.mu.ops {
 		if o != nil {
 			v.mu.ops[i] = nil

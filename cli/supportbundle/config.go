@@ -20,7 +20,7 @@ var publicKeys = strings.Fields(`
 	listen.advertise listen.advertise_alt listen.api listen.raft listen.gossip listen.iscsi listen.replica
 	listen.locks listen.web listen.arbiter
 	roles.storage roles.host roles.voter roles.witness
-	storage.dir storage.cache storage.keep_deleted storage.warn_percent storage.activity_log_gib
+	storage.dir storage.cache storage.keep_deleted storage.warn_percent storage.activity_log_gib storage.extent_hint
 	iscsi.initiator_name iscsi.iqn_prefix iscsi.nop_interval iscsi.nop_timeout
 	fence.agent_dirs fence.assume_no_pause fence.hold_out
 	watchdog.device watchdog.timeout sbd.devices

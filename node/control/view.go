@@ -111,7 +111,7 @@ func readState(p *status.View, state *machines.Cluster) {
 	state.Read(func(v machines.View) {
 		p.Index, p.Format, p.RequiredFormat = v.Index, v.Settings.Format(), v.Settings.RequiredFormat()
 		p.Members, p.Storage, p.Reserved, p.Locks = v.Members.State(), v.Storage.Shared(), v.PR.State(), v.Locks.State()
-		p.NodeLabels, p.Differences = policy.LabelsIn(v), policy.DifferencesIn(v)
+		p.NodeLabels, p.Differences, p.Passes = policy.LabelsIn(v), policy.DifferencesIn(v), policy.PassesIn(v)
 		p.Unverified, p.Replacements = policy.UnverifiedIn(v), policy.ReplacementsIn(v)
 		p.ErasurePause = leader.ErasurePauseIn(v)
 		p.Fences = v.Fencing.OpenFences()

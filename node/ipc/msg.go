@@ -7,6 +7,7 @@ import (
 	"maps"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/block/replica"
 	"github.com/blockhouse-san/blockhouse/internal/env"
 	"github.com/blockhouse-san/blockhouse/internal/nashost"
 	"github.com/blockhouse-san/blockhouse/internal/seal"
@@ -219,6 +220,9 @@ type Scrub struct {
 	From string `json:"from,omitempty"`
 	// Accept starts no verification, but clears the replica's list of unverified blocks.
 	Accept string `json:"accept,omitempty"`
+	// Resume is the progress of an interrupted pass, which continues. For a scrub, Differ counts the damaged
+	// blocks. It is sent since cluster format 5.
+	Resume *replica.Verify `json:"resume,omitempty"`
 }
 
 // The values of Scrub.Accept.

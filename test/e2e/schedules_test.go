@@ -54,8 +54,12 @@ func TestScheduledScrubSurvivesTheLeader(t *testing.T) {
 	others := slices.DeleteFunc(slices.Clone(c.Nodes), func(n *cluster.Node) bool { return n == first })
 	at := others[0]
 	iqn := at.OpenTarget(ctx, "disks")
+	image := filepath.Join(t.TempDir(), "disk.raw") // only data makes a scrub take time
+	if err := os.WriteFile(image, bytes.Repeat([]byte{1}, 4<<20), 0o600); err != nil {
+		t.Fatal(err)
+	}
 	for _, name := range []string{"a", "b"} {
-		typeUntilDone(t, c, at, "clusteradm volume create "+name+" --size 4M --integrity --if-not-exists --node "+at.Name)
+		typeUntilDone(t, c, at, "clusteradm volume import "+name+" "+image+" --integrity --node "+at.Name)
 	}
 	typeUntilDone(t, c, at, "clusteradm volume create plain --size 1M --if-not-exists --node "+at.Name)
 	c.CreateLUN(api.LUNCreate{Target: iqn, Volume: "mirror", Size: 1 << 20, Replicas: 2, LUN: 1,

@@ -267,7 +267,7 @@ func TestStores(t *testing.T) {
 		if err := errors.Join(d.WriteAt(ctx, p[:4096], 4096, 0), d.ReadAt(ctx, make([]byte, 512), 4608)); err != nil {
 			t.Errorf("a block that was written whole: %v", err)
 		}
-		if err := scrub(api.VolumeScrub{Rate: 1 << 20}); err != nil {
+		if err := scrub(api.VolumeScrub{Rate: 16 << 10}); err != nil {
 			t.Fatal(err)
 		}
 		if err := scrub(api.VolumeScrub{}); api.AsError(err).Code != api.CodeConflict {

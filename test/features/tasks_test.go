@@ -37,14 +37,14 @@ func TestTaskCommands(t *testing.T) {
 	exits(3, "not found", "task wait scrub/nothing")
 	exits(3, "not found", "task stop scrub/nothing")
 
-	run("volume create db --size 8M --replicas 1 --integrity --node " + n.Name)
+	run("volume import db " + filledImage(t, 8) + " --replicas 1 --integrity --node " + n.Name)
 	run("volume scrub db --rate 64K")
 	exits(6, "continues", "task wait scrub/db --timeout 1s")
 	run("task stop scrub/db")
 	exits(4, "stopped", "task wait scrub/db")
 
 	// With a second replica, a request for a scrub starts a comparison, but a stop must still reach the scrub.
-	run("volume create grown --size 64M --replicas 1 --integrity --node " + n.Name)
+	run("volume import grown " + filledImage(t, 16) + " --replicas 1 --integrity --node " + n.Name)
 	run("volume scrub grown --rate 64K")
 	run("volume replica add grown " + leader.Name)
 	await(t, c, api.PathVolumes+"/grown", "two replicas are in sync", func(v api.Volume) bool { return len(v.ISR) == 2 })

@@ -19,3 +19,22 @@ func (m *Member) Role() Role {
 	role, _ := m.role()
 	return role
 }
+
+// Resync returns the replica that the primary is resyncing, and the bytes that are left to compare. It returns
+// "" if no replica has anything left.
+func (m *Member) Resync() (node string, left int64) {
+	for _, p := range m.peers {
+		if p.mode == following && p.resync != nil && p.resync.work.n > 0 {
+			return p.node, int64(p.resync.work.n) * ChunkSize
+		}
+	}
+	return "", 0
+}
+
+// Redundancy returns the number of in-sync replicas, or 0 if that is so low that writes wait.
+func (m *Member) Redundancy() int {
+	if m.record.BelowMinimum() {
+		return 0
+	}
+	return len(m.record.ISR)
+}

@@ -47,7 +47,7 @@ const (
 	Sum          // checksums every 4 KiB of the range to compare replicas; see Result.Sums
 	Grow         // durably grows the backing store to Len bytes; Action only
 	Verify       // compares a range on all in-sync replicas; Op only, see Compare
-	Holes        // lists the holes in the range; Action only, see Result.Holes
+	Holes        // lists the holes in the range; see Result.Holes and Answer.Hole
 	Snap         // cuts the snapshot whose ID is Off; see Answer.Cut
 	DiscardSnaps // gives up all snapshots of the local replica; Action only
 	Offer        // passes an out-of-sync replica's Data for a block of Result.Unverified; Action only
@@ -61,10 +61,10 @@ const SumSize = 4 << 10
 const MaxLen = 16 << 20
 
 // Op is a client request submitted on the primary. Off and Len are multiples of the block size and
-// lie within the volume. Len is at most MaxLen.
+// lie within the volume. Len is at most MaxLen, except for Holes.
 type Op struct {
 	ID    uint64 // chosen by the runner and repeated in the Answer
-	Kind  Kind   // Read Write Zero Unmap Flush Verify Snap
+	Kind  Kind   // Read Write Zero Unmap Flush Verify Holes Snap
 	Off   int64
 	Len   int64
 	Flags uint8  // block.Flags
@@ -80,6 +80,10 @@ type Answer struct {
 	Err    error // ErrNotServing, or an error from the backing store
 	Differ int64 // for a Verify: bytes that were damaged or differed on some replica
 	Cut    *Cut  // for a Snap without an error
+	// Hole is the result of Holes: the bytes at the start of the range that are unallocated on all in-sync replicas.
+	Hole int64
+	// Replicas is the number of replicas that a Verify or Holes has examined.
+	Replicas int
 }
 
 // ErrNotServing is the result of an Op on a replica that is not serving or has stopped serving. The
@@ -211,6 +215,11 @@ const (
 	// MsgRelease reports that the primary has stopped, so the receiver may take over immediately.
 	// Flags has flagBroken if the primary's own replica has failed.
 	MsgRelease
+	// MsgQueue → MsgAdmit: the primary has Len bytes left to resync, or none if it is done, and Off ranks
+	// the volume. Len of each response is the window that the receiver's disk allows. The runners handle both
+	// messages themselves, and send them only if both have announced that in their hellos.
+	MsgQueue
+	MsgAdmit
 )
 
 // Send is an outgoing message. It is dropped if there is no stream to the peer.

@@ -27,6 +27,7 @@ type task struct {
 	at             env.Boot // when it was sent to the replicas
 	pendingExtents int32    // extents that are not in the activity log yet
 	tries          uint8    // number of repairs so far for this read or write
+	replicas       uint8    // number of replicas that a Verify compares
 	predicted      bool     // the primary has added FUA in place of the host's next flush
 	stale          bool     // the local data has changed, so the comparison may be outdated
 	unequal        bool     // only some replicas may have applied a write to the range

@@ -334,7 +334,7 @@ func (m *Member) Submit(op Op, now env.Boot) {
 		m.ready().Answers = append(m.ready().Answers, Answer{ID: op.ID, Err: err})
 		return
 	}
-	if op.Len > MaxLen {
+	if op.Len > MaxLen && op.Kind != Holes {
 		m.ready().Answers = append(m.ready().Answers,
 			Answer{ID: op.ID, Err: fmt.Errorf("operation of %d bytes is too large: the limit is %d", op.Len, MaxLen)})
 		return
@@ -356,6 +356,9 @@ func (m *Member) Submit(op Op, now env.Boot) {
 		m.startRead(t)
 	case op.Kind == Verify:
 		t.run = (*Member).verify
+		m.lock(t)
+	case op.Kind == Holes:
+		t.run = (*Member).findCommonHole
 		m.lock(t)
 	default:
 		t.excl = true
@@ -413,7 +416,7 @@ func (m *Member) Tick(now env.Boot) {
 
 // SetResync limits the bytes in flight for the resync of replicas outside the in-sync set. A
 // nonzero window allows at least one ChunkSize, and 0 pauses the resync. The runner lowers the
-// limit while there is foreground load.
+// limit while hosts or other resyncs need the disks.
 func (m *Member) SetResync(window int64, now env.Boot) {
 	m.advanceClock(now)
 	m.resync.window, m.needControl = window, true

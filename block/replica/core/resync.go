@@ -214,29 +214,36 @@ func (m *Member) continueResync(p *peer, window int64) {
 				if t.canceled || m.term != tm {
 					return
 				}
-				m.endUnit(t)
-				if p.resync != s {
-					return // p was dropped in the meantime
-				}
-				s.units--
-				m.needControl = true
-				r := Range{t.off, t.end - t.off}
-				if !ok {
-					s.failed = true
-					if s.lost.Len == 0 {
-						s.lost = r
-					}
+				if !ok || p.resync != s {
+					m.finishUnit(p, s, t, 0, false)
 					return
 				}
-				if t.stale {
-					return // its chunks stay dirty for the next round
-				}
-				p.done, p.sent = p.done+t.end-t.off, p.sent+differ
-				s.work.clear(t.off, t.end, m.record.Size)
-				m.recordCopied(p, r)
+				m.trimAfterCopy(p, t, differ, func() { m.finishUnit(p, s, t, differ, true) })
 			})
 		}
 		m.lock(t)
+	}
+}
+
+// finishUnit ends the comparison of the range of t in the attempt s, which has copied the given bytes.
+func (m *Member) finishUnit(p *peer, s *resyncAttempt, t *task, copied int64, ok bool) {
+	m.endUnit(t)
+	if p.resync != s {
+		return // p was dropped in the meantime
+	}
+	s.units--
+	m.needControl = true
+	switch r := t.whole(); {
+	case !ok:
+		s.failed = true
+		if s.lost.Len == 0 {
+			s.lost = r
+		}
+	case t.stale: // its chunks stay dirty for the next round
+	default:
+		p.done, p.sent = p.done+r.Len, p.sent+copied
+		s.work.clear(t.off, t.end, m.record.Size)
+		m.recordCopied(p, r)
 	}
 }
 

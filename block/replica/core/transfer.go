@@ -1,6 +1,8 @@
 package core
 
 import (
+	"slices"
+
 	"github.com/blockhouse-san/blockhouse/internal/mutation"
 )
 
@@ -99,7 +101,8 @@ func (m *Member) sendHoles(p *peer, window int64) {
 		s.units++
 		t := m.newUnit(p, first*ChunkSize, min((first+n)*ChunkSize, m.record.Size))
 		t.run = func(m *Member, t *task) {
-			m.punchHoles(p, t, func(equal []Range) {
+			whole := func(holes []Range) []Range { return wholeChunks(holes, m.record.Size) }
+			m.punchHoles(p, t, whole, func(equal []Range) {
 				if m.endUnit(t); p.resync != s {
 					return // p was dropped in the meantime
 				}
@@ -119,11 +122,22 @@ func (m *Member) sendHoles(p *peer, window int64) {
 	}
 }
 
-// punchHoles deallocates on p the chunks in the range of t that are holes here, and calls then with
+// trimAfterCopy deallocates on p what the copy of a unit has allocated around its data, as an extent size hint
+// does. A rebuilt replica therefore takes the space of its source, on which its placement relies. The copy is
+// complete whatever the outcome.
+func (m *Member) trimAfterCopy(p *peer, t *task, copied int64, then func()) {
+	if copied == 0 || copied == t.end-t.off || p.mode != following || m.format < FormatWithHoles {
+		then()
+		return
+	}
+	m.resume(t, func() { m.punchHoles(p, t, slices.Clip, func([]Range) { then() }) })
+}
+
+// punchHoles deallocates on p those holes in the range of t that selected returns, and calls then with
 // those that are now holes on both sides. It does not call then if the term has ended.
-func (m *Member) punchHoles(p *peer, t *task, then func(equal []Range)) {
+func (m *Member) punchHoles(p *peer, t *task, selected func([]Range) []Range, then func(equal []Range)) {
 	m.holes(t, t.whole(), func(holes []Range) {
-		holes = wholeChunks(holes, m.record.Size)
+		holes = selected(holes)
 		send := func(holes, theirs []Range) {
 			m.sendRanges(p, t, subtract(holes, theirs), nil, func(ok bool) {
 				switch {
@@ -151,7 +165,7 @@ func (m *Member) punchHoles(p *peer, t *task, then func(equal []Range)) {
 				theirs := a.Ranges // an older replica reports none
 				m.resume(t, func() {
 					m.holes(t, t.whole(), func(now []Range) { // hosts may have filled some since
-						send(subtract(holes, subtract(holes, wholeChunks(now, m.record.Size))), theirs)
+						send(subtract(holes, subtract(holes, selected(now))), theirs)
 					})
 				})
 			}

@@ -65,6 +65,7 @@ func (m *Member) verify(t *task) {
 		}
 	}
 
+	t.replicas = uint8(len(copies))
 	units := int((t.end - t.off + SumSize - 1) / SumSize)
 	left, lost := len(copies), false
 	said := func(i int, sums []uint32) {
@@ -96,7 +97,7 @@ func (m *Member) verify(t *task) {
 // damage, or retries in case a replica was dropped during the comparison.
 func (m *Member) finishVerify(t *task, differ int64, err error) {
 	m.unlock(t)
-	m.ready().Answers = append(m.ready().Answers, Answer{ID: t.op, Err: err, Differ: differ})
+	m.ready().Answers = append(m.ready().Answers, Answer{ID: t.op, Err: err, Differ: differ, Replicas: int(t.replicas)})
 	t.op = 0
 	m.freeTask(t)
 }

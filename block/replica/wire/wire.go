@@ -64,6 +64,8 @@ var types = [...]struct {
 	core.MsgGrant:     {name: "grant"},
 	core.MsgRefuse:    {name: "refuse"},
 	core.MsgRelease:   {name: "release"},
+	core.MsgQueue:     {name: "queue"},
+	core.MsgAdmit:     {name: "admit"},
 }
 
 // Name returns the human-readable name of a message type.
@@ -318,6 +320,8 @@ type Hello struct {
 	// stream is opened.
 	Ask    json.RawMessage `json:"ask,omitempty"`
 	Answer json.RawMessage `json:"answer,omitempty"`
+	// Admits offers the messages queue and admit. A response sets it only if both ends use them.
+	Admits bool `json:"admits,omitempty"`
 }
 
 // Version is the protocol version that this package implements.

@@ -15,3 +15,12 @@ func DifferencesIn(v machines.View) map[string]status.Difference {
 	all, _ := Differences.In(v) // the leader task that records them logs a setting that cannot be decoded
 	return all
 }
+
+// Passes holds the latest comparison and the latest scrub of each volume, by status.PassID.
+var Passes = setting.Table[status.Pass]{Prefix: "volumes.pass."}
+
+// PassesIn returns the value for status.View.Passes.
+func PassesIn(v machines.View) map[string]status.Pass {
+	all, _ := Passes.AllIn(v) // the leader task that records them logs a setting that cannot be decoded
+	return all
+}

@@ -36,7 +36,6 @@ func fillReplicas(p View, v *storage.Volume, a *api.Volume) {
 	if r := p.reportOf(c.Primary, c.UUID); r != nil && r.Replica != nil {
 		prim = r.Replica
 		a.LeaseLeft, a.Failover = r.LeaseLeft, prim.LastFailover
-		a.Compared = Compared(prim.Verify)
 	}
 	names := c.Members()
 	slices.SortStableFunc(names, func(x, y string) int {
@@ -71,7 +70,9 @@ func fillReplicas(p View, v *storage.Volume, a *api.Volume) {
 					continue
 				}
 				x.Dirty = o.Dirty
-				if o.Syncing {
+				if o.Queued {
+					x.Why = resyncQueued
+				} else if o.Syncing {
 					x.State, x.Done, x.Sent, x.Rate, x.ETA = "resyncing", o.Done, o.Sent, o.Rate, o.ETA.Round(time.Second)
 				}
 			}
@@ -85,6 +86,9 @@ func fillReplicas(p View, v *storage.Volume, a *api.Volume) {
 		a.Next = heirs[0]
 	}
 }
+
+// resyncQueued is the reason of a replica whose resync has no place in the budget of a node.
+const resyncQueued = "its resync waits for those of other volumes"
 
 // failoverCandidates returns the nodes that could take a volume over from its primary.
 func (p *View) failoverCandidates(v *storage.Volume) []string {
@@ -109,15 +113,6 @@ func (p *View) repaired(c *replica.Config, node string) (blocks int64) {
 		}
 	}
 	return blocks
-}
-
-// Compared returns the progress of a comparison of replicas, or nil if there has been none.
-func Compared(v replica.Verify) *api.Scrub {
-	if v.State == "" {
-		return nil
-	}
-	return &api.Scrub{State: v.State, Began: v.Began, Ended: v.Ended, Done: v.Done, Size: v.Size,
-		Damaged: uint64(v.Differ), Differ: uint64(v.Open), Rate: v.Rate, Error: v.Error}
 }
 
 // failoverHealth returns the health and its cause for a volume whose primary cannot serve it. It
@@ -172,6 +167,8 @@ func redundancy(p View, v *storage.Volume) (api.Health, string) {
 			for _, x := range r.Replica.Peers {
 				if x.Node == o.Node && x.Unread > 0 {
 					s = unreadable(c.Primary, &x)
+				} else if x.Node == o.Node && x.Queued {
+					s = "the replica on " + o.Node + " is out of sync: " + resyncQueued
 				} else if x.Node == o.Node && x.Syncing && x.ETA > 0 {
 					s = fmt.Sprintf("the replica on %s is resyncing (%v left)", o.Node, x.ETA.Round(time.Second))
 				} else if x.Node == o.Node && x.Syncing {

@@ -53,6 +53,8 @@ type View struct {
 	// CutOff holds the running hosts that have no path to the primary of a volume that they use, by volume
 	// UUID. It is set only on the leader.
 	CutOff map[string][]string
+	// Passes holds the recorded scrubs and comparisons, by PassID.
+	Passes map[string]Pass
 	// Disks holds the state of each node on the quorum disk, by node name.
 	Disks map[string]*api.QuorumDisk
 	Hangs []Failure // leader tasks that are stuck

@@ -117,6 +117,7 @@ func storedVolumeOf(p View, v *storage.Volume, luns []storage.LUN) api.Volume {
 	if r := p.Leases[v.Config.Primary].Report(v.Config.UUID); r != nil {
 		a.Checksums, a.Engine, a.PageCache = Checksums(r.Checks), r.Engine, r.PageCache
 	}
+	fillPasses(&a, p.Passes, p.Leases[v.Config.Primary].Report(v.Config.UUID))
 	fillReplicas(p, v, &a)
 	if a.Health == api.HealthFaulted {
 		if waits, ok := p.Restored[a.UUID]; ok { // its replicas' data generations mean nothing yet
@@ -225,12 +226,8 @@ func Checksums(c *integrity.Stats) *api.Checksums {
 	if c == nil {
 		return nil
 	}
-	a := &api.Checksums{Mismatches: c.Mismatches, Adopted: c.Adopted, Doubt: c.Doubt, Damaged: c.BadUnits, Offsets: c.Bad}
-	if s := c.Scrub; s.State != "" {
-		a.Scrub = &api.Scrub{State: s.State, Began: s.Began, Ended: s.Ended, Done: s.Done, Size: s.Size,
-			Damaged: s.Bad, Rate: s.Rate, Error: s.Error}
-	}
-	return a
+	return &api.Checksums{Mismatches: c.Mismatches, Adopted: c.Adopted, Doubt: c.Doubt, Damaged: c.BadUnits, Offsets: c.Bad,
+		Scrub: Compared(scrubAsPass(c.Scrub))}
 }
 
 // volumeProblems reports the volumes that are not served or whose redundancy is reduced. Each What

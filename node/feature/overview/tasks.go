@@ -155,6 +155,10 @@ func passTask(v *api.Volume, s *api.Scrub, verb string) api.Task {
 		return t
 	}
 	t.Stop = advice.Run("volume %s %s --stop", verb, v.Name)
+	if s.Error == status.PassInterrupted {
+		t.State = api.TaskWaiting
+		return t
+	}
 	// The start is a time on the primary's clock, so the estimate ignores the first seconds.
 	if elapsed := time.Since(s.Began); elapsed > 5*time.Second && s.Done > 0 {
 		t.Rate = int64(float64(s.Done) / elapsed.Seconds())

@@ -16,6 +16,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/internal/advice"
+	"github.com/blockhouse-san/blockhouse/internal/clusterformat"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	corejob "github.com/blockhouse-san/blockhouse/node/core/job"
@@ -28,8 +29,8 @@ const (
 	defaultParallel = 2
 	maxParallel     = 16
 	maxChosen       = 256 // volumes
-	// maxAttempts is how often a run starts the scrub of one volume. A change of the primary ends a
-	// scrub, and the new primary starts from the beginning.
+	// maxAttempts is how often a run starts the scrub of one volume. Before cluster format 5, a change
+	// of the primary ends a scrub, and the new primary starts from the beginning.
 	maxAttempts = 3
 	scrubPoll   = 250 * time.Millisecond
 )
@@ -219,7 +220,7 @@ func (w *scrubWorker) advance(ctx context.Context, finished *api.RunItem) error 
 // has not started, or was lost with its primary.
 func (w *scrubWorker) attempt(v *storage.Volume) (last api.Scrub, served bool) {
 	last, served = w.LastScrub(v, w.slot.Compare)
-	if w.slot.Primary != v.Config.Primary || last.Began.Equal(w.slot.Before) {
+	if lost := w.slot.Primary != v.Config.Primary && w.Format() < clusterformat.VerificationProgress; lost || last.Began.Equal(w.slot.Before) {
 		return api.Scrub{}, served
 	}
 	return last, served

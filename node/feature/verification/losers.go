@@ -28,7 +28,7 @@ func (m *Verifier) setLosersAside(ctx context.Context, v *storage.Volume, winner
 			"cannot set the other replicas of volume %s aside: it requires %d in-sync replicas, so writes would wait "+
 				"for a full resync; lower the minimum until that resync is complete", v.Name, v.Config.MinInSync)
 	}
-	if x := m.Table.Leases()[v.Config.Primary].Report(id); x != nil && x.Replica != nil && x.Replica.Verify.State == "running" {
+	if m.passOf(v, true).State == "running" {
 		return nil, nil, api.Errorf(api.CodeConflict, show, "a replica comparison of volume %s is already running", v.Name)
 	}
 	if err := m.primaries.HandOverToWinner(ctx, v, winner, force); err != nil {

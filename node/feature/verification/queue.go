@@ -10,6 +10,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
+	"github.com/blockhouse-san/blockhouse/node/core/policy"
 	"github.com/blockhouse-san/blockhouse/node/core/setting"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
 	"github.com/blockhouse-san/blockhouse/node/ipc"
@@ -21,7 +22,8 @@ type dueVerification struct {
 	Reason string `json:"reason"`
 	// Began identifies the comparison that was started for it, and is zero if there is none.
 	Began time.Time `json:"began,omitzero"`
-	// Epoch is the volume's epoch at that start. After any change, a replica may have been left out.
+	// Epoch is the volume's epoch at that start. After any change, a replica may have been left out,
+	// unless the comparison was interrupted and has continued with all of them.
 	Epoch uint64 `json:"epoch,omitempty"`
 	// Automatic is set if the leader has started the comparison, so that a request may replace it.
 	Automatic bool `json:"automatic,omitempty"`
@@ -59,18 +61,19 @@ func (m *Verifier) queueVerifications(ctx context.Context, ids []string, reason 
 
 // progress reports whether the comparison for d is running, and whether nothing is left to compare. The
 // volume is nil if it was deleted.
-func (d dueVerification) progress(p *status.LeaseInput, v *storage.Volume) (running, done bool) {
+func (d dueVerification) progress(p *status.LeaseInput, v *storage.Volume, recorded status.Pass) (running, done bool) {
 	if v == nil || len(v.Config.Members()) < 2 {
 		return false, true
 	}
 	l := p.Leases[v.Config.Primary]
-	r := l.Report(v.Config.UUID)
-	if l.Left <= 0 || r == nil || r.Replica == nil || d.Began.IsZero() || !r.Replica.Verify.Began.Equal(d.Began) {
+	found := recorded.With(status.ReportedPass(l.Report(v.Config.UUID), true))
+	if l.Left <= 0 || d.Began.IsZero() || !found.Began.Equal(d.Began) {
 		return false, false
 	}
-	found := r.Replica.Verify
-	running = found.State == "running"
-	return running, !running && found.Done >= found.Size && v.Config.Epoch == d.Epoch
+	if found.State == "running" {
+		return !found.Interrupted, false // a comparison that waits must not hold up those of other volumes
+	}
+	return false, found.Done >= found.Size && (v.Config.Epoch == d.Epoch || found.Resumed && !found.Partial)
 }
 
 // readyToVerify reports whether a comparison would cover every replica in its final state.
@@ -92,7 +95,8 @@ func (m *Verifier) runDueVerifications(ctx context.Context) {
 	p, busy := m.catalog.ReplicaInput(), false
 	due, err := dueVerifications.Update(ctx, m.Host, func(all *map[string]dueVerification) error {
 		maps.DeleteFunc(*all, func(id string, d dueVerification) bool {
-			running, done := d.progress(&p.LeaseInput, p.Storage.Volumes[id])
+			recorded, _, _ := policy.Passes.Get(m.Host, status.PassID(id, true)) // keepPasses logs the error
+			running, done := d.progress(&p.LeaseInput, p.Storage.Volumes[id], recorded)
 			busy = busy || running
 			return done
 		})
@@ -128,17 +132,17 @@ func (m *Verifier) isAutomatic(id string, s *api.Scrub) bool {
 
 // noteComparison updates the queue after a comparison of a volume was started or stopped. An operator
 // cancels an automatic verification by stopping it.
-func (m *Verifier) noteComparison(ctx context.Context, v *storage.Volume, s *api.Scrub, stopped, automatic bool) {
+func (m *Verifier) noteComparison(ctx context.Context, v *storage.Volume, began time.Time, stopped, automatic bool) {
 	id := v.Config.UUID
 	if !m.isQueued(id) {
 		return
 	}
 	_, err := dueVerifications.Update(ctx, m.Host, func(all *map[string]dueVerification) error {
 		switch d, queued := (*all)[id]; {
-		case stopped && d.Automatic && d.Began.Equal(s.Began):
+		case stopped && d.Automatic && d.Began.Equal(began):
 			delete(*all, id)
 		case queued && !stopped && readyToVerify(&m.catalog.ReplicaInput().LeaseInput, v):
-			(*all)[id] = dueVerification{Reason: d.Reason, Began: s.Began, Epoch: v.Config.Epoch, Automatic: automatic}
+			(*all)[id] = dueVerification{Reason: d.Reason, Began: began, Epoch: v.Config.Epoch, Automatic: automatic}
 		}
 		return nil
 	})

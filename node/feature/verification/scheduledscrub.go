@@ -9,15 +9,12 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/ipc"
 )
 
-// LastScrub returns the primary's report of its running or most recent scrub of a volume, or of its
-// replica comparison if compare is set. It also reports whether the primary serves the volume.
+// LastScrub returns the running or most recent scrub of a volume, or its replica comparison if compare is set. It
+// also reports whether the primary serves the volume.
 func (m *Verifier) LastScrub(v *storage.Volume, compare bool) (last api.Scrub, served bool) {
 	seen := m.Table.Leases()[v.Config.Primary]
 	r := seen.Report(v.Config.UUID)
-	if r == nil {
-		return last, false
-	}
-	return *m.reportedScrub(v, ipc.Scrub{UUID: v.Config.UUID, Copies: compare}), seen.Left > 0 && r.State == "serving"
+	return *m.reportedScrub(v, ipc.Scrub{UUID: v.Config.UUID, Copies: compare}), r != nil && seen.Left > 0 && r.State == "serving"
 }
 
 // RequestScrub starts or stops a scrub of a volume, or a replica comparison if compare is set. It

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/block/replica"
 	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
@@ -140,42 +141,64 @@ func (m *Verifier) runScrub(ctx context.Context, v *storage.Volume, s ipc.Scrub,
 	case automatic || !m.isAutomatic(s.UUID, was):
 		return api.Errorf(api.CodeConflict, show, "a %s of volume %s is already running", what, v.Name)
 	default:
-		if _, err := m.sendScrubAndWait(ctx, v, ipc.Scrub{UUID: s.UUID, Copies: true, Stop: true}, was, show); err != nil {
+		if _, err := m.stopPass(ctx, v, ipc.Scrub{UUID: s.UUID, Copies: true, Stop: true}, show); err != nil {
 			return err
 		}
 	}
-	now, err := m.sendScrubAndWait(ctx, v, s, was, show)
+	change := m.startPass
+	if s.Stop {
+		change = m.stopPass
+	}
+	now, err := change(ctx, v, s, show)
 	if err == nil && s.Compares() {
-		m.noteComparison(ctx, v, now, s.Stop, automatic)
+		m.noteComparison(ctx, v, now.Began, s.Stop, automatic)
 	}
 	return err
 }
 
-// reportedScrub returns the primary's last pass over a volume of the kind that s requests.
+// reportedScrub returns the last pass over a volume of the kind that s requests.
 func (m *Verifier) reportedScrub(v *storage.Volume, s ipc.Scrub) *api.Scrub {
-	var is *api.Scrub
-	switch r := m.Table.Leases()[v.Config.Primary].Report(s.UUID); {
-	case r == nil:
-	case s.Compares() && r.Replica != nil:
-		is = status.Compared(r.Replica.Verify)
-	case !s.Compares() && r.Checks != nil:
-		is = status.Checksums(r.Checks).Scrub
-	}
-	return cmp.Or(is, &api.Scrub{})
+	return cmp.Or(status.Compared(m.passOf(v, s.Compares()).Verify), &api.Scrub{})
 }
 
-// sendScrubAndWait sends a request to the primary, and returns the pass that has started or stopped.
-func (m *Verifier) sendScrubAndWait(ctx context.Context, v *storage.Volume, s ipc.Scrub, was *api.Scrub,
-	show string) (*api.Scrub, error) {
+// startPass starts a pass on the primary, records it and returns it.
+func (m *Verifier) startPass(ctx context.Context, v *storage.Volume, s ipc.Scrub, show string) (replica.Verify, error) {
+	was := m.reportedPass(v, s.Compares())
+	now, err := m.sendScrubAndWait(ctx, v, s, show, func(now replica.Verify) bool { return now.State != "" && !now.Began.Equal(was.Began) })
+	if err != nil {
+		return now, err
+	}
+	return now, m.recordPass(ctx, v, s.Compares(), func(status.Pass) status.Pass { return status.Pass{Verify: now} })
+}
+
+// stopPass stops a running pass, records that and returns the pass. No primary takes part if the pass is interrupted.
+func (m *Verifier) stopPass(ctx context.Context, v *storage.Volume, s ipc.Scrub, show string) (replica.Verify, error) {
+	pass := m.passOf(v, s.Compares())
+	if !pass.Interrupted {
+		now, err := m.sendScrubAndWait(ctx, v, s, show, func(now replica.Verify) bool { return now.State != "running" || now.Interrupted })
+		if err != nil {
+			return now, err
+		}
+		pass = pass.With(now)
+	}
+	if pass.State == "running" {
+		pass.State, pass.Ended = "stopped", m.Clock.Wall()
+	}
+	return pass.Verify, m.recordPass(ctx, v, s.Compares(), func(status.Pass) status.Pass { return pass })
+}
+
+// sendScrubAndWait sends a request to the primary, and returns the first reported pass that confirms it.
+func (m *Verifier) sendScrubAndWait(ctx context.Context, v *storage.Volume, s ipc.Scrub, show string,
+	confirms func(replica.Verify) bool) (now replica.Verify, err error) {
 	if err := m.sendScrub(ctx, v.Config.Primary, s); err != nil {
-		return nil, err
+		return now, err
 	}
 	for {
-		if now := m.reportedScrub(v, s); s.Stop && now.State != "running" || !s.Stop && !now.Began.Equal(was.Began) {
+		if now = m.reportedPass(v, s.Compares()); confirms(now) {
 			return now, nil
 		}
 		if m.Clock.Sleep(ctx, 20*time.Millisecond) != nil {
-			return nil, api.Errorf(api.CodeTimeout, show, "node %s received the request, but did not confirm it in time",
+			return now, api.Errorf(api.CodeTimeout, show, "node %s received the request, but did not confirm it in time",
 				v.Config.Primary)
 		}
 	}

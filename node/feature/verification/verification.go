@@ -19,6 +19,8 @@ type Verifier struct {
 
 	// verifying is held while a comparison of a volume with a queued verification is started or stopped.
 	verifying volumes.Mutex
+	// passTimes belongs to keepPasses, and has the running passes by status.PassID.
+	passTimes map[string]*passTimes
 }
 
 // New returns the Verifier of a member.
@@ -38,6 +40,7 @@ func (m *Verifier) Feature() feature.Feature {
 		LeaderTasks: []leader.Task{
 			m.InfrequentTask("record differences between replicas", m.recordDifferences),
 			m.InfrequentTask("record unverified blocks", m.recordUnverified),
+			m.InfrequentTask("record and continue verifications", m.keepPasses),
 			m.InfrequentTask("run queued verifications", m.runDueVerifications),
 		},
 	}

@@ -258,7 +258,7 @@ func (m *Recorder) EmitCheckEvents(node string, before, now []ipc.VolumeReport) 
 		}
 		scrubbed := known && ended(was.Scrub.State, c.Scrub.State, was.Scrub.Began, c.Scrub.Began)
 		compared := false
-		if o := old[r.UUID].Replica; o != nil && r.Replica != nil {
+		if o := old[r.UUID].Replica; o != nil && r.Replica != nil && !r.Replica.Verify.Interrupted {
 			compared = ended(o.Verify.State, r.Replica.Verify.State, o.Verify.Began, r.Replica.Verify.Began)
 		}
 		if c.BadUnits <= was.BadUnits && c.Adopted <= was.Adopted && !scrubbed && !compared {

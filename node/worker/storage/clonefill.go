@@ -16,10 +16,8 @@ import (
 )
 
 const (
-	// maxFillSteps is the number of clones for which a node copies at the same time.
-	maxFillSteps = 2
-	// fillYield is the length of the pause after a step while hosts are active, in units of the step.
-	fillYield = 4
+	// fillHeadroom is the free space that a step needs, because the budget may run two steps at a time.
+	fillHeadroom = 2 * clone.FillStep
 	// fillInterval is how often the progress is reported and a failed attempt is repeated.
 	fillInterval = time.Second
 	// fillPatience is how long attempts must fail before that is reported. The source is briefly
@@ -73,41 +71,21 @@ func (f *cloneFiller) run(ctx context.Context) {
 
 var errFillPaused = fmt.Errorf("%w: the disk is nearly full", block.ErrNoSpace)
 
-// pace runs one step. It keeps its slot during the pause, so that many clones together do not take
-// more from the hosts than a few.
+// pace runs one step within the node's budget.
 func (f *cloneFiller) pace(ctx context.Context, step func() error) error {
-	select {
-	case f.w.fillSlots <- struct{}{}:
-		defer func() { <-f.w.fillSlots }()
-	case <-ctx.Done():
-		return ctx.Err()
-	}
-	if f.w.spaceForClones() < maxFillSteps*clone.FillStep {
-		return errFillPaused
-	}
-	began := f.w.clock.Now()
-	if err := step(); err != nil {
+	err := f.w.budget.Step(ctx, clone.FillStep, func() error {
+		if f.w.spaceForClones() < fillHeadroom {
+			return errFillPaused
+		}
+		return step()
+	})
+	if err != nil {
 		return err
 	}
 	if f.advanced = f.w.clock.Now(); f.advanced.Sub(f.published) >= fillInterval {
 		f.report(nil)
 	}
-	if !f.layer.Independent() && (f.layer.TakeActivity() || f.w.reps.servingCommands()) {
-		return f.w.clock.Sleep(ctx, min(fillYield*f.advanced.Sub(began), fillInterval))
-	}
 	return ctx.Err()
-}
-
-// servingCommands reports whether a host has a command in progress on any volume of this node.
-func (s *replicas) servingCommands() bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	for _, m := range s.list {
-		if m.gate.in.Load() > 0 {
-			return true
-		}
-	}
-	return false
 }
 
 func (f *cloneFiller) report(err error) {

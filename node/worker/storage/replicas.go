@@ -377,7 +377,7 @@ func (w *worker) openOnStore(ctx context.Context, want *desired, rec *fsmstorage
 		ConfirmReads: !w.cfg.Fence.AssumeNoPause && env.Virtual(), Shown: rec.Reaches(),
 		Ages: func(a core.Ages) { w.generations.take(id, a) }, ClusterFormat: w.reps.format.Load, Marker: marker,
 		LogSize: int64(w.cfg.Storage.ActivityLogGiB) << 30, Snapshots: snapshots, KeepLineage: true, MayFollow: mayFollow,
-		Verifier: verifierOf(store), Lease: replicaLease(w.cfg.Profile), KeepDisputed: true,
+		Verifier: verifierOf(store), Lease: replicaLease(w.cfg.Profile), KeepDisputed: true, Budget: w.stack().budgetOf(rec),
 	})
 	if err != nil {
 		return nil, fmt.Errorf("open this node's replica: %w", err)
@@ -477,7 +477,7 @@ func sameReplica(a, b *replica.State) bool {
 		a.Verify.State == b.Verify.State && a.Verify.Began.Equal(b.Verify.Began) &&
 		slices.EqualFunc(a.Peers, b.Peers, func(x, y replica.Peer) bool {
 			return x.Node == y.Node && x.InSync == y.InSync && x.Connected == y.Connected && x.Syncing == y.Syncing &&
-				(x.Dirty == 0) == (y.Dirty == 0) && x.Failures == y.Failures
+				(x.Dirty == 0) == (y.Dirty == 0) && x.Queued == y.Queued && x.Failures == y.Failures
 		})
 }
 

@@ -1,6 +1,7 @@
 package storage
 
 import (
+	"cmp"
 	"context"
 
 	"go.uber.org/zap"
@@ -31,20 +32,22 @@ func (w *worker) runScrubs(ctx context.Context, asked []ipc.Scrub) {
 			w.acceptUnverified(ctx, v.member, s.Accept)
 			continue
 		}
-		start, stop := comparison(v.member.rep, s)
+		start, stop := func() error { return v.member.rep.ContinueVerify(w.firstProgress(s)) }, v.member.rep.StopVerify
 		if !s.Compares() {
 			d := checksumsOf(v.dev())
 			if d == nil {
 				log.Warn("a volume without checksums cannot be verified")
 				continue
 			}
-			start, stop = func(rate int64) error {
-				return d.StartScrub(rate, func(integrity.Scrub) { w.checkAll() })
+			start, stop = func() error {
+				p := w.firstProgress(s)
+				return d.ContinueScrub(integrity.Scrub{Began: p.Began, Done: p.Done, Bad: uint64(p.Differ), Rate: p.Rate, Error: p.Error},
+					func(integrity.Scrub) { w.checkAll() })
 			}, d.StopScrub
 		}
 		if s.Stop {
 			stop()
-		} else if err := start(s.Rate); err != nil {
+		} else if err := start(); err != nil {
 			log.Warn("cannot start volume verification", zap.Error(err))
 		} else {
 			log.Info("volume verification started", zap.Int64("bytes_per_second", s.Rate))
@@ -52,7 +55,9 @@ func (w *worker) runScrubs(ctx context.Context, asked []ipc.Scrub) {
 	}
 }
 
-// comparison returns functions that start and stop the replica comparison that control requested.
-func comparison(rep *replica.Volume, s ipc.Scrub) (start func(rate int64) error, stop func() bool) {
-	return func(rate int64) error { return rep.VerifyFrom(rate, s.From) }, rep.StopVerify
+// firstProgress returns the state in which a requested scrub or comparison begins.
+func (w *worker) firstProgress(s ipc.Scrub) replica.Verify {
+	p := *cmp.Or(s.Resume, &replica.Verify{Began: w.clock.Wall()})
+	p.Rate, p.From = s.Rate, s.From
+	return p
 }

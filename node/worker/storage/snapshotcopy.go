@@ -88,6 +88,7 @@ func (k *snapshotKeeper) copySnapshot(ctx context.Context, c snapshotCopy) error
 	if err != nil {
 		return err
 	}
+	t.budget = &k.w.budget
 	total, data, err := t.measure(ctx)
 	if err == nil {
 		err = k.w.snapshots.space.Admit(data)

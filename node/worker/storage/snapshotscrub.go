@@ -60,7 +60,9 @@ func (w *worker) handleSnapshotScrub(rw http.ResponseWriter, r *http.Request) {
 }
 
 func (w *worker) queueSnapshotScrub(q ipc.Scrub) {
-	if m := w.stateOf(q.UUID).local; m != nil {
+	m := w.stateOf(q.UUID).local
+	// A pass that continues must repeat only what a restart of this worker has forgotten.
+	if m != nil && (q.Resume == nil || m.scrubRequests.Load() == 0) {
 		m.snapshotScrub.Store(&q)
 		m.scrubRequests.Add(1)
 		w.snapshots.wake(q.UUID)
@@ -80,7 +82,16 @@ func (k *snapshotKeeper) runScrubJob(ctx context.Context) {
 		}
 		defer k.m.snapshotScrub.CompareAndSwap(q, nil) // a later request gets its own pass
 		limit := rate.NewLimiter(rate.Limit(cmp.Or(q.Rate, defaultSnapshotScrubRate)), 1<<20)
-		pace := func(n int) error { return limit.WaitN(ctx, n) }
+		endStep := func() {}
+		defer func() { endStep() }()
+		pace := func(n int) (err error) { // a step lasts from one read to the next
+			endStep()
+			endStep = func() {}
+			if err = limit.WaitN(ctx, n); err == nil {
+				endStep, err = k.w.budget.Acquire(ctx, int64(n))
+			}
+			return err
+		}
 		local, complete := k.m.snapshots.Status()
 		for _, l := range local.Snapshots {
 			r, err := k.m.snapshots.Reader(l.ID)

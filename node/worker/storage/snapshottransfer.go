@@ -6,6 +6,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/blockhouse-san/blockhouse/block"
+	"github.com/blockhouse-san/blockhouse/internal/budget"
 	"github.com/blockhouse-san/blockhouse/node/ipc/snapdata"
 )
 
@@ -21,18 +22,20 @@ type snapshotTransfer struct {
 	from snapdata.Source
 	// ranges returns, in order, what to copy of [off, off+n).
 	ranges func(ctx context.Context, off, n int64) ([]block.Extent, error)
+	// budget paces the copy. It is nil if hosts wait for the copy.
+	budget *budget.Budget
 }
 
 // changesSince returns the transfer that turns the contents of the snapshot since into those of from.
 func changesSince(from snapdata.Source, since uint64) snapshotTransfer {
-	return snapshotTransfer{from, func(ctx context.Context, off, n int64) ([]block.Extent, error) {
+	return snapshotTransfer{from: from, ranges: func(ctx context.Context, off, n int64) ([]block.Extent, error) {
 		return from.Changed(ctx, since, off, n)
 	}}
 }
 
 // transferOf returns the transfer of the given sorted ranges.
 func transferOf(from snapdata.Source, ranges []block.Extent) snapshotTransfer {
-	return snapshotTransfer{from, func(_ context.Context, off, n int64) ([]block.Extent, error) {
+	return snapshotTransfer{from: from, ranges: func(_ context.Context, off, n int64) ([]block.Extent, error) {
 		return clipExtents(ranges, []block.Extent{{Off: off, Len: n}}), nil
 	}}
 }
@@ -96,7 +99,7 @@ func (t snapshotTransfer) copyTo(ctx context.Context, to block.Device, advance f
 				}
 				e.Off, e.Len = e.Off+piece.Len, e.Len-piece.Len
 				g.Go(func() error {
-					err := t.copyPiece(ctx, to, piece)
+					err := t.budget.Step(ctx, min(piece.Len, transferPiece), func() error { return t.copyPiece(ctx, to, piece) })
 					if err == nil {
 						advance(piece.Len)
 					}

@@ -13,9 +13,11 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/block"
 	"github.com/blockhouse-san/blockhouse/block/file"
+	"github.com/blockhouse-san/blockhouse/block/replica/core"
 	"github.com/blockhouse-san/blockhouse/block/store"
 	"github.com/blockhouse-san/blockhouse/block/storeurl"
 	"github.com/blockhouse-san/blockhouse/clvm/lvmap"
+	"github.com/blockhouse-san/blockhouse/internal/budget"
 	fsmstorage "github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 )
 
@@ -35,6 +37,9 @@ type deviceStack struct {
 	room  *file.Room // room is the free space that backing stores must leave for the Raft log.
 	log   *zap.Logger
 
+	extentHint bool           // extentHint is the value of storage.extent_hint.
+	budget     *budget.Budget // budget paces the background work on the volume directory's disk.
+
 	snapshots *snapshotState
 	pins      fsmstorage.Pins // pins lists the snapshots that other volumes or rollbacks use.
 	keys      *replicaKeys
@@ -47,6 +52,15 @@ type deviceStack struct {
 	awaitsReplica func(v *fsmstorage.Volume) bool
 	// lvSettings returns the settings for finding and opening a volume's logical volume.
 	lvSettings func(v *fsmstorage.Volume) lvmap.Here
+}
+
+// budgetOf returns the budget of the disk that holds a volume. A store that the user has specified counts as a
+// disk of its own.
+func (s deviceStack) budgetOf(v *fsmstorage.Volume) *budget.Budget {
+	if v.Store != "" {
+		return nil
+	}
+	return s.budget
 }
 
 func (s deviceStack) fileOptions(blockSize int) file.Options {
@@ -107,6 +121,9 @@ func (s deviceStack) openManagedFile(node string, v *fsmstorage.Volume, making b
 	marker *file.SyncMarker) (block.Device, error) {
 	path, o := s.storePath(v.Config.UUID), s.fileOptions(v.Config.BlockSize)
 	o.Marker, o.KeepAllocated = marker, v.IsReserved()
+	if s.extentHint {
+		o.ExtentHint = core.ChunkSize // a resync then frees and copies whole pieces
+	}
 	if making {
 		return s.createManagedFile(path, v.Config.Size, o)
 	}

@@ -102,7 +102,7 @@ func (s deviceStack) reuseChecksums(ctx context.Context, v *fsmstorage.Volume, d
 }
 
 func (s deviceStack) checksumOptions(v *fsmstorage.Volume, id uuid.UUID) integrity.Options {
-	return integrity.Options{UUID: id, Logger: s.log.With(zap.String("volume", v.Name)), OnBad: func(int64) {
+	return integrity.Options{UUID: id, Logger: s.log.With(zap.String("volume", v.Name)), Budget: s.budgetOf(v), OnBad: func(int64) {
 		s.onBadBlock(v.Config.UUID)
 	},
 		Holds: v.Store != "", Elsewhere: func() bool { return s.hasOtherReplica(v) },

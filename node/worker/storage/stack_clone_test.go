@@ -54,7 +54,7 @@ func TestClonePausesBeforeSnapshotsAreEvicted(t *testing.T) {
 	const margin = 512 << 20
 	errRan := errors.New("the step ran")
 	for free, want := range map[int64]error{2 * margin: block.ErrNoSpace, 3 * margin: errRan} {
-		w := &worker{clock: env.Real{}, fillSlots: make(chan struct{}, 1)}
+		w := &worker{clock: env.Real{}}
 		w.snapshots.space = &snap.Space{Margin: margin, Free: func() int64 { return free }}
 		if err := (&cloneFiller{w: w}).pace(t.Context(), func() error { return errRan }); !errors.Is(err, want) {
 			t.Errorf("with %d free bytes: got %v, want %v", free, err, want)

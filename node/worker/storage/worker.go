@@ -27,6 +27,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/block"
 	"github.com/blockhouse-san/blockhouse/block/file"
 	"github.com/blockhouse-san/blockhouse/config"
+	"github.com/blockhouse-san/blockhouse/internal/budget"
 	"github.com/blockhouse-san/blockhouse/internal/env"
 	"github.com/blockhouse-san/blockhouse/internal/multihome"
 	"github.com/blockhouse-san/blockhouse/internal/sched"
@@ -74,7 +75,6 @@ func Run(ctx context.Context, cfg config.Config, log *zap.Logger) error {
 	if w.room, err = file.NewRoom(cfg.DataDir); err != nil {
 		return fmt.Errorf("storage worker: %w", err)
 	}
-	w.fillSlots = make(chan struct{}, maxFillSteps)
 	if err := w.snapshots.init(cfg.VolumeDir()); err != nil {
 		return fmt.Errorf("storage worker: %w", err)
 	}
@@ -178,6 +178,7 @@ type worker struct {
 	network     *multihome.Network // connects to the storage workers of other nodes
 	reserving   sync.Mutex         // held while a replica reserves disk space
 	room        *file.Room         // free space that stores must leave for the Raft log
+	budget      budget.Budget      // of the background work on the volume directory's disk
 	wg          sync.WaitGroup     // requests to control
 	keys        replicaKeys
 	aside       setAsideState
@@ -229,7 +230,6 @@ type worker struct {
 	reps            replicas
 	snapshots       snapshotState
 	desertion       desertion
-	fillSlots       chan struct{} // limits the clones that copy at the same time
 	generations     generationBuffer
 	features        []feature
 	res             reservationTable
@@ -254,7 +254,7 @@ func (w *worker) stack() deviceStack {
 	return deviceStack{
 		volumeFiles: w.files(), cache: w.cfg.Storage.Cache, room: w.room, log: w.log, snapshots: &w.snapshots,
 		onBadBlock: w.checkVolume, hasOtherReplica: w.hasOtherReplica, awaitsReplica: w.awaitsOutdatedReplica,
-		lvSettings: w.lvSettings, keys: &w.keys,
+		lvSettings: w.lvSettings, keys: &w.keys, extentHint: w.cfg.Storage.ExtentHint, budget: &w.budget,
 	}
 }
 
