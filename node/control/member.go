@@ -92,6 +92,7 @@ type member struct {
 	refused    *prometheus.CounterVec
 	eventKick  chan struct{} // a worker has reported something new
 	kick       func()        // renews the lease immediately
+	report     func()        // sends the node's report to the leader immediately
 
 	ctx               context.Context
 	cancel            context.CancelFunc
@@ -125,7 +126,7 @@ func pkiDir(cfg config.Config) string  { return filepath.Join(cfg.DataDir, "pki"
 
 // workersChanged passes a worker's new report on to the leader and to event subscribers.
 func (m *member) workersChanged() {
-	m.kick()
+	m.report()
 	poke(m.eventKick)
 }
 
@@ -699,6 +700,13 @@ func (m *member) acceptRenewal(r lease.Renewal) bool {
 		m.volumes.Recorder.EmitCheckEvents(r.Node, before, r.Volumes)
 	}
 	return ok
+}
+
+// acceptReport processes a report that a member has sent between two renewals.
+func (m *member) acceptReport(r lease.Renewal) {
+	if before, ok := m.table.RecordReport(r); ok {
+		m.volumes.Recorder.EmitCheckEvents(r.Node, before, r.Volumes)
+	}
 }
 
 func (m *member) workerStatus(k ipc.Kind) api.Worker {

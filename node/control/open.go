@@ -157,8 +157,8 @@ func (m *member) makeLeases() *lease.Renewer {
 	d, times := m.d, m.d.cfg.Times()
 	m.granter = lease.NewGranter(lease.Granter{TTL: times.TTL, Clock: d.clock, Log: m.log, Verify: m.awaitCurrentState,
 		Leader: m.leaderPeer,
-		Member: m.leaseHolderRecord, Heard: m.acceptRenewal, Spoke: m.noteLeaseRequest, Came: m.table.RecordArrival,
-		Ask: m.table.SuspectsToProbe, Logs: m.raft.Logs,
+		Member: m.leaseHolderRecord, Heard: m.acceptRenewal, Reported: m.acceptReport, Spoke: m.noteLeaseRequest,
+		Came: m.table.RecordArrival, Ask: m.table.SuspectsToProbe, Logs: m.raft.Logs,
 		Lost: m.table.Hint, Screen: func(r lease.Renewal) (bool, *lease.Denial) { return m.joins.Screen(r) }})
 	leader := func() (peer, bool) {
 		p, _ := m.leaderPeer()
@@ -167,8 +167,8 @@ func (m *member) makeLeases() *lease.Renewer {
 	renew := &lease.Renewer{Interval: times.Renew, TTL: times.TTL, Clock: d.clock, Log: m.log, Leader: leader,
 		Peers: m.addresses.Peers,
 		Dial:  m.dialLease, Fill: m.renewal, Granted: m.onGrant, Denied: func(d lease.Denial) { m.joins.Denied(d) },
-		Kick: make(chan struct{}, 1)}
-	m.kick = func() { poke(renew.Kick) }
+		Kick: make(chan struct{}, 1), Report: make(chan struct{}, 1), Format: m.base.Format}
+	m.kick, m.report = func() { poke(renew.Kick) }, func() { poke(renew.Report) }
 	m.witness = &lease.Prober{Clock: d.clock, Context: m.ctx, Patience: times.TTL / 2, Dial: m.addresses.Dial, Kick: m.kick}
 	return renew
 }

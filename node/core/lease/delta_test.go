@@ -17,8 +17,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/ipc"
 )
 
-// TestRenewalsLeaveOutWhatTheLeaderKnows checks that renewals contain only changes once the leader
-// has granted a lease.
+// TestRenewalsLeaveOutWhatTheLeaderKnows checks that renewals contain only changes, even if the leader
+// is too slow to grant any of them.
 func TestRenewalsLeaveOutWhatTheLeaderKnows(t *testing.T) {
 	vols := []ipc.VolumeReport{{UUID: "a", State: "serving"}, {UUID: "b", State: "standby"}}
 	sessions := []api.Session{{TSIH: 1, Target: "t"}}
@@ -55,11 +55,8 @@ func TestRenewalsLeaveOutWhatTheLeaderKnows(t *testing.T) {
 		if !reflect.DeepEqual(got.Volumes, vols) || !reflect.DeepEqual(got.Sessions, sessions) {
 			t.Fatalf("the leader has %+v, %+v", got.Volumes, got.Sessions)
 		}
-		if err := c.Send(tGrant, Grant{Seq: got.Seq, TTL: time.Second, Protocol: ipc.Protocol}); err != nil {
-			t.Fatal(err)
-		}
 	}
-	if left == 0 {
+	if left != 19 {
 		t.Errorf("%d of 20 renewals leave out what is known", left)
 	}
 }

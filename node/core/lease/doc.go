@@ -1,5 +1,6 @@
 // Package lease grants and renews node leases. A member sends a Renewal, which also reports the
-// node's state. The leader responds with a Grant or a Denial.
+// node's state. The leader responds with a Grant or a Denial. A change between two renewals travels as a
+// report, which costs the leader neither a verification of its leadership nor a grant.
 //
 //   - Renewer is the member side. It keeps sending renewals to the presumed leader, and opens
 //     another stream when one goes silent.

@@ -370,7 +370,7 @@ func TestVerificationsAreBatched(t *testing.T) {
 		proofs, began := s.verified.Load(), time.Now()
 		const n = 500
 		for range n {
-			s.g.queue <- pendingRenewal{Renewal{Node: "n1", Incarnation: 1, BootID: "b1"}, ipc.NewConn(b), b}
+			s.g.queue <- pendingRenewal{Renewal{Node: "n1", Incarnation: 1, BootID: "b1"}, ipc.NewConn(b), b, false}
 		}
 		took := time.Since(began)
 		if got, most := s.verified.Load()-proofs, int64(took/(s.g.TTL/40))+2; got > most || got >= n/5 {

@@ -11,6 +11,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/blockhouse-san/blockhouse/internal/clusterformat"
 	"github.com/blockhouse-san/blockhouse/internal/env"
 	"github.com/blockhouse-san/blockhouse/internal/mutation"
 	"github.com/blockhouse-san/blockhouse/node/core/localnode"
@@ -30,8 +31,12 @@ type Renewer struct {
 	Fill     func() Renewal // builds a renewal; the Renewer sets Seq
 	Granted  func(end env.Boot, g Grant)
 	Denied   func(d Denial) // called for any code except NotLeader
-	// Kick triggers an immediate renewal, after a change that the leader is waiting for.
+	// Kick triggers an immediate renewal.
 	Kick chan struct{}
+	// Report triggers an immediate report, after a change that the leader is waiting for. Before
+	// clusterformat.SeparateReports, it triggers a renewal.
+	Report chan struct{}
+	Format func() uint32 // returns the active cluster format
 
 	mu      sync.Mutex
 	hint    localnode.Peer
@@ -204,33 +209,46 @@ func (s *session) run() error {
 		ended <- err
 	}()
 	var seq uint64
-	for s.ctx.Err() == nil {
-		if !congested(c) {
+	due := time.NewTimer(s.Interval)
+	defer due.Stop()
+	for frame := tRenew; s.ctx.Err() == nil; frame = s.nextFrame(due) {
+		if frame == tRenew {
+			due.Reset(s.Interval) // reports never postpone a renewal
+		}
+		if congested(c) {
+			continue
+		}
+		now := s.Clock.Now() // read the clock first, so that delays only shorten the lease
+		m := s.Fill()
+		if frame == tRenew {
 			seq++
-			now := s.Clock.Now() // read the clock first, so that delays only shorten the lease
-			m := s.Fill()
-			m.Seq, m.Sent = seq, now
 			s.mu.Lock()
-			if s.grants > 0 {
-				m.toDelta(told)
-			}
 			s.sent[seq] = now
 			delete(s.sent, seq-1000)
 			s.mu.Unlock()
-			if err := conn.Send(tRenew, m); err != nil {
-				break
-			}
 		}
-		t := time.NewTimer(s.Interval)
-		select {
-		case <-t.C:
-		case <-s.Kick:
-		case <-s.ctx.Done():
+		m.Seq, m.Sent = seq, now
+		m.toDelta(told)
+		if err := conn.Send(frame, m); err != nil {
+			break
 		}
-		t.Stop()
 	}
 	_ = conn.Close()
 	return <-ended
+}
+
+// nextFrame waits until a renewal or a report is due, or the session has ended.
+func (s *session) nextFrame(due *time.Timer) ipc.Type {
+	select {
+	case <-due.C:
+	case <-s.Kick:
+	case <-s.ctx.Done():
+	case <-s.Report:
+		if s.Format() >= clusterformat.SeparateReports {
+			return tReport
+		}
+	}
+	return tRenew
 }
 
 func (s *session) read(conn *ipc.Conn) error {

@@ -23,10 +23,15 @@ import (
 // A member sends renew, and the leader responds with grant or deny. A lease expires TTL after the
 // renewal was sent, measured on the member's own clock. So the protocol makes no assumption about
 // two clocks except for their rates.
+//
+// A report has the same body as a renewal, but requests no lease and gets no response. It carries a change that
+// cannot wait for the next renewal. Every renewal is a complete report too, so a node with a lease has always
+// reported its replicas and sessions.
 const (
-	tRenew ipc.Type = "renew"
-	tGrant ipc.Type = "grant"
-	tDeny  ipc.Type = "deny"
+	tRenew  ipc.Type = "renew"
+	tReport ipc.Type = "report" // since clusterformat.SeparateReports
+	tGrant  ipc.Type = "grant"
+	tDeny   ipc.Type = "deny"
 )
 
 // Renewal requests a lease and reports the node's state.
@@ -48,9 +53,8 @@ type Renewal struct {
 	Workers  map[string]api.Worker `json:"workers,omitempty"`
 	Volumes  []ipc.VolumeReport    `json:"volumes,omitempty"`
 	Sessions []api.Session         `json:"sessions,omitempty"`
-	// VolumeChanges and SessionChanges replace Volumes and Sessions on the wire if the leader has
-	// announced support for them. A Renewal that this package hands to its callers always has
-	// Volumes and Sessions.
+	// VolumeChanges and SessionChanges replace Volumes and Sessions on the wire. A Renewal that this
+	// package hands to its callers always has Volumes and Sessions.
 	VolumeChanges  *ipc.VolumeChanges  `json:"volume_changes,omitempty"`
 	SessionChanges *ipc.SessionChanges `json:"session_changes,omitempty"`
 
@@ -141,7 +145,9 @@ type Granter struct {
 	// Heard is called for a renewal that is about to be granted. It returns false to prevent the
 	// grant.
 	Heard func(r Renewal) bool
-	Spoke func(r Renewal) // called for every renewal, even if there is no leader
+	// Reported is called for a report, in order with the calls of Heard.
+	Reported func(r Renewal)
+	Spoke    func(r Renewal) // called for every renewal, even if there is no leader
 	// Screen reports whether a renewal really comes from the member. A renewal that fails the check
 	// gets the returned denial, or no response if the denial is nil. If Screen is nil, every
 	// renewal passes.
@@ -164,6 +170,8 @@ type pendingRenewal struct {
 	r    Renewal
 	conn *ipc.Conn
 	on   net.Conn // the connection underlying conn
+	// report is set if r requests no lease. It shares the queue so that it cannot overtake a renewal.
+	report bool
 }
 
 // Run verifies leadership for batches of renewals and responds to them, until ctx is canceled.
@@ -173,6 +181,10 @@ func (g *Granter) Run(ctx context.Context) {
 		var batch []pendingRenewal
 		select {
 		case w := <-g.queue:
+			if w.report {
+				g.Reported(w.r)
+				continue
+			}
 			batch = append(batch, w)
 		case <-ctx.Done():
 			return
@@ -200,7 +212,11 @@ func (g *Granter) Run(ctx context.Context) {
 		}
 		cancel()
 		for _, w := range batch {
-			g.respond(w, err)
+			if w.report {
+				g.Reported(w.r)
+			} else {
+				g.respond(w, err)
+			}
 		}
 	}
 }
@@ -282,7 +298,7 @@ func (g *Granter) Serve(ctx context.Context, from string, c net.Conn) error {
 		if err != nil {
 			return err
 		}
-		if t != tRenew {
+		if t != tRenew && t != tReport {
 			return fmt.Errorf("lease stream of %s: unknown frame %q", from, t)
 		}
 		var r Renewal
@@ -295,7 +311,9 @@ func (g *Granter) Serve(ctx context.Context, from string, c net.Conn) error {
 		if err := r.fromDelta(heard); err != nil {
 			return fmt.Errorf("lease stream of %s: %w", from, err)
 		}
-		g.Spoke(r)
+		if t == tRenew {
+			g.Spoke(r)
+		}
 		if lead, us := g.Leader(); !us {
 			if err := conn.Send(tDeny, Denial{Seq: r.Seq, Code: NotLeader, Leader: lead, Why: "not the leader"}); err != nil {
 				return err
@@ -310,9 +328,11 @@ func (g *Granter) Serve(ctx context.Context, from string, c net.Conn) error {
 			return conn.Send(tDeny, no)
 		}
 		member = true
-		g.Came(r)
+		if t == tRenew {
+			g.Came(r)
+		}
 		select {
-		case g.queue <- pendingRenewal{r, conn, c}:
+		case g.queue <- pendingRenewal{r, conn, c, t == tReport}:
 		case <-ctx.Done():
 			return ctx.Err()
 		}

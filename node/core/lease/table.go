@@ -77,12 +77,32 @@ func (t *Table) RecordRenewal(r Renewal, term uint64, voters []string) (before [
 	if r.Stay {
 		t.stays[r.Node] = now
 	}
+	return t.store(r), true
+}
+
+// RecordReport records a report between two renewals, and returns the node's previous replica reports. It does
+// not extend the lease. If ok is false, the report was ignored, because it is outdated or because this leader has
+// granted no lease to that incarnation of the node.
+func (t *Table) RecordReport(r Renewal) (before []ipc.VolumeReport, ok bool) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	l, known := t.last[r.Node]
+	if !known || l.Incarnation != r.Incarnation || l.BootID != r.BootID || r.Sent < l.Sent ||
+		t.evicting[NodeIncarnation{r.Node, r.Incarnation, r.BootID}] {
+		return nil, false
+	}
+	r.Seq, r.Format = l.Seq, l.Format // AwaitSessions and ForgetFormat wait for renewals
+	return t.store(r), true
+}
+
+// store makes r the latest report of its node, and returns the previous replica reports. The caller holds the lock.
+func (t *Table) store(r Renewal) (before []ipc.VolumeReport) {
 	before = t.last[r.Node].Volumes
 	if !ipc.Same(before, r.Volumes) || t.reports[r.Node] == nil {
 		t.reports[r.Node] = &reports{}
 	}
 	t.last[r.Node] = r
-	return before, true
+	return before
 }
 
 // Stay records that a node is about to get extended leases.
