@@ -159,7 +159,7 @@ func newPlannerWorld() *plannerWorld {
 	return w
 }
 
-// TestBalance checks that primaries move one at a time until no move improves the balance, and then
+// TestBalance checks that primaries move until no move improves the balance, and then
 // stay in place.
 func TestBalance(t *testing.T) {
 	t.Parallel()

@@ -22,9 +22,6 @@ const (
 	// Settle is how long a volume must stay unchanged before it is moved. It is also how long a
 	// preferred primary may be absent before the preference is cleared.
 	Settle = 5 * time.Second
-	// balanceAfter is how long the cluster must stay unchanged before primaries are rebalanced,
-	// because each move pauses the I/O of the volume's initiators.
-	balanceAfter = 2 * time.Minute
 )
 
 // Planner plans the automatic maintenance of volumes, and tracks how long volumes and nodes have
@@ -32,8 +29,7 @@ const (
 type Planner struct {
 	epochs map[string]uint64
 	since  map[string]env.Boot // when that epoch was first seen, by volume
-	quiet  env.Boot            // time of the last change to any volume or node
-	online string
+	quiet  quietPeriod
 	pins   storage.Pins // as of the current call of Next
 	began  env.Boot     // time of the first call of Next
 
@@ -67,22 +63,16 @@ func (t *Planner) handOver(v *storage.Volume, to, why string) fsm.Command {
 func (t *Planner) Next(now env.Boot, spots []StorageNode) (out []fsm.Command, removals []erasure.Order) {
 	if t.epochs == nil {
 		t.epochs, t.since, t.backoffs = map[string]uint64{}, map[string]env.Boot{}, map[string]*backoff{}
-		t.quiet, t.began = now, now
+		t.began = now
 	}
 	vols := t.paths.view.Storage.Volumes
-	online := ""
-	for _, s := range spots {
-		online += fmt.Sprint(s.Node, s.Online, " ")
-	}
-	if online != t.online {
-		t.online, t.quiet = online, now
-	}
+	t.quiet.observe(now, spots, vols)
 	t.Waits, t.Handovers, t.pins = false, nil, (&storage.State{Volumes: vols}).Pins()
 	for _, id := range slices.Sorted(maps.Keys(vols)) {
 		v := vols[id]
 		t.Waits = t.Waits || v.Config.Preferred != "" && !v.Stay || len(v.Replacing) > 0
 		if e, ok := t.epochs[id]; !ok || e != v.Config.Epoch {
-			t.epochs[id], t.since[id], t.quiet = v.Config.Epoch, now, now
+			t.epochs[id], t.since[id] = v.Config.Epoch, now
 		}
 		if v.State != storage.Ready {
 			continue
@@ -101,9 +91,12 @@ func (t *Planner) Next(now env.Boot, spots []StorageNode) (out []fsm.Command, re
 			delete(t.since, id)
 		}
 	}
-	if len(out)+len(removals) == 0 && now.Sub(t.quiet) >= balanceAfter {
-		if c := t.paths.balance(spots); c != nil {
-			out = append(out, c)
+	if len(out)+len(removals) == 0 && now.Sub(t.quiet.began) >= balanceAfter {
+		out = t.balance(now, spots)
+	}
+	for _, c := range out {
+		if prefer, ok := c.(storage.VolumePrefer); ok && prefer.Node != "" {
+			t.quiet.expect(t.paths.Together(vols[prefer.UUID]), prefer.Node)
 		}
 	}
 	return out, removals
@@ -181,31 +174,4 @@ func (t *Planner) planVolume(now env.Boot, v *storage.Volume, spots []StorageNod
 		return storage.VolumePrefer{UUID: c.UUID}
 	}
 	return nil
-}
-
-// balance moves one volume or group from a busy node to a less busy one, choosing the largest gain. The
-// difference between the nodes must exceed the number of volumes, or they would move back and forth.
-func (p *Paths) balance(spots []StorageNode) fsm.Command {
-	primaries := map[string]int{}
-	for _, s := range spots {
-		primaries[s.Node] = s.Primaries
-	}
-	var best fsm.Command
-	most, vols := 0, p.view.Storage.Volumes
-	for _, id := range slices.Sorted(maps.Keys(vols)) {
-		v := vols[id]
-		volumes := p.Together(v)
-		busy := func(x *storage.Volume) bool { // do not disturb a resync
-			return hasPreference(x) || len(x.Config.Others) > 0 || x.Reaches() || x.Config.Primary != v.Config.Primary
-		}
-		if v != volumes[0] || v.State != storage.Ready || slices.ContainsFunc(volumes, busy) {
-			continue
-		}
-		gain := func(c *Candidate) int { return primaries[v.Config.Primary] - primaries[c.Node] - len(volumes) }
-		c := p.destination(v, spots, func(c *Candidate) bool { return gain(c) > most && c.improves() })
-		if c != nil {
-			most, best = gain(c), storage.VolumePrefer{UUID: id, Node: c.Node}
-		}
-	}
-	return best
 }
