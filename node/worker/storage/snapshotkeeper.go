@@ -2,7 +2,6 @@ package storage
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"reflect"
 	"slices"
@@ -27,7 +26,8 @@ import (
 type snapshotKeeper struct {
 	w        *worker
 	m        *localReplica
-	kick     chan struct{}
+	kick     chan struct{}      // something has changed
+	tick     chan struct{}      // the used space may have changed
 	wokenFor *fsmstorage.Volume // guarded by snapshotState.mu
 
 	taking, copying, rollingBack, scrubbing, measuring snapshotJob
@@ -38,6 +38,28 @@ type snapshotKeeper struct {
 	// imported holds the IDs of the snapshots that this keeper has started to copy and not labeled yet.
 	imported  sync.Map
 	lastError string
+	labels    labelCache
+	// settled holds the inputs of the last step if that step has left nothing to do, or else the zero value.
+	settled keeperInputs
+}
+
+// keeperInputs is everything that a step of the keeper depends on while no job is running.
+type keeperInputs struct {
+	rec           *fsmstorage.Volume
+	pinsVersion   uint64
+	overAllowance bool
+	local         snap.Status
+}
+
+func (a *keeperInputs) equal(b *keeperInputs) bool {
+	return a.rec == b.rec && a.pinsVersion == b.pinsVersion && a.overAllowance == b.overAllowance &&
+		a.local.Used == b.local.Used && a.local.Reclaiming == b.local.Reclaiming && slices.Equal(a.local.Snapshots, b.local.Snapshots)
+}
+
+// hasJob reports whether any job is running, whose progress must be reported.
+func (k *snapshotKeeper) hasJob() bool {
+	return slices.ContainsFunc([]*snapshotJob{&k.taking, &k.copying, &k.rollingBack, &k.scrubbing, &k.measuring},
+		func(j *snapshotJob) bool { return j.cancel != nil })
 }
 
 func (k *snapshotKeeper) wake() {
@@ -60,7 +82,8 @@ func (k *snapshotKeeper) run(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		case <-k.kick:
-		case <-time.After(snapshotInterval):
+			k.settled = keeperInputs{}
+		case <-k.tick:
 		}
 		s := k.w.stateOf(k.m.uuid)
 		if s.rec == nil || s.local != k.m || !hasSnapshotWork(s.rec, k.m) {
@@ -85,16 +108,21 @@ func (k *snapshotKeeper) step(ctx context.Context, s volumeState) error {
 	if k.m.snapshots == nil {
 		return nil
 	}
-	pins := k.w.snapshots.pinsIn(s.want)
-	ranks := snapshotRanks(s.rec, pins)
-	if s.want.storage.ExceedsAllowance(s.rec) {
-		evictFirst(s.rec, ranks)
-	}
-	k.m.snapshots.SetRanks(ranks)
 	// In this order, a report shows a request as done only together with its findings.
 	requests := k.m.scrubRequests.Load()
 	scrub := k.m.snapshotScrub.Load()
 	local, open := k.m.snapshots.Status()
+	pins, pinsVersion := k.w.snapshots.versionedPins(s.want)
+	inputs := keeperInputs{s.rec, pinsVersion, s.want.storage.ExceedsAllowance(s.rec), local}
+	if inputs.equal(&k.settled) && !k.hasJob() {
+		return nil
+	}
+	k.settled = keeperInputs{}
+	ranks := snapshotRanks(s.rec, pins)
+	if inputs.overAllowance {
+		evictFirst(s.rec, ranks)
+	}
+	k.m.snapshots.SetRanks(ranks)
 	if !open || k.w.stateOf(k.m.uuid).rec != s.rec {
 		return nil // local may be ahead of the record, and the new record wakes the keeper
 	}
@@ -108,7 +136,10 @@ func (k *snapshotKeeper) step(ctx context.Context, s volumeState) error {
 
 	news, err := k.reconcile(s.want.node, s.rec, pins, local.Snapshots)
 	if len(news.Held)+len(news.Gone)+len(news.Found) > 0 {
-		err = errors.Join(err, k.w.requestWithin(ctx, ipc.SnapshotCopies, news))
+		return errors.Join(err, k.w.requestWithin(ctx, ipc.SnapshotCopies, news))
+	}
+	if err == nil && !k.hasJob() {
+		k.settled = inputs
 	}
 	return err
 }
@@ -162,8 +193,9 @@ func (k *snapshotKeeper) reconcile(node string, rec *fsmstorage.Volume, pins fsm
 	local []snap.Snapshot) (news fsmstorage.SnapshotCopies, err error) {
 	layer := k.m.snapshots
 	news = fsmstorage.SnapshotCopies{UUID: k.m.uuid, Node: node, Gone: map[uint64]string{}}
+	k.labels.keepOnly(local)
 	for _, l := range local {
-		label, readable := labelOf(l)
+		label, readable := k.labels.decode(l)
 		s, labeled := rec.Snapshot(l.ID), l.Label != "" && !isProvisional(&label)
 		_, imported := k.imported.Load(l.ID)
 		switch {
@@ -174,9 +206,9 @@ func (k *snapshotKeeper) reconcile(node string, rec *fsmstorage.Volume, pins fsm
 		case s != nil && s.State == fsmstorage.SnapshotCreating:
 		case s == nil || !pins.Keeps(rec, s) || l.Pending:
 			err = errors.Join(err, layer.Remove(l.ID))
-		case s.On(node) && l.Label != snapshotLabel(*s):
+		case s.On(node) && l.Label != k.labels.encode(s):
 			k.imported.Delete(l.ID)
-			err = errors.Join(err, layer.SetLabel(l.ID, snapshotLabel(*s)))
+			err = errors.Join(err, layer.SetLabel(l.ID, k.labels.encode(s)))
 		case s.On(node) && l.Differs && len(s.Nodes) == 1: // the other version was removed
 			err = errors.Join(err, layer.SetDiffers(l.ID, false))
 		case s.On(node):
@@ -192,12 +224,6 @@ func (k *snapshotKeeper) reconcile(node string, rec *fsmstorage.Volume, pins fsm
 		}
 	}
 	return news, err
-}
-
-// labelOf returns the record in the label of a local snapshot, and reports whether it is readable.
-func labelOf(l snap.Snapshot) (label fsmstorage.Snapshot, readable bool) {
-	readable = json.Unmarshal([]byte(l.Label), &label) == nil
-	return label, readable
 }
 
 // isProvisional reports whether commitSnapshot has written the label, and not the keeper.
@@ -217,15 +243,6 @@ func isUnrecorded(l snap.Snapshot, label *fsmstorage.Snapshot, rec *fsmstorage.V
 
 func hasSnapshot(local []snap.Snapshot, id uint64) bool {
 	return slices.ContainsFunc(local, func(l snap.Snapshot) bool { return l.ID == id })
-}
-
-func snapshotLabel(s fsmstorage.Snapshot) string {
-	s.Nodes, s.Lost, s.Request = nil, nil, ""
-	if s.Removed {
-		s.Name = "" // a newer snapshot may have this name
-	}
-	text, _ := json.Marshal(s) // the record was decoded from JSON
-	return string(text)
 }
 
 func (k *snapshotKeeper) report(local snap.Status) *ipc.SnapshotReport {

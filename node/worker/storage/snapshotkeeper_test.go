@@ -1,11 +1,14 @@
 package storage
 
 import (
+	"bytes"
 	"errors"
 	"testing"
+	"time"
 
 	"github.com/blockhouse-san/blockhouse/block/mem"
 	"github.com/blockhouse-san/blockhouse/block/snap"
+	"github.com/blockhouse-san/blockhouse/internal/env"
 	fsmstorage "github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 )
 
@@ -75,6 +78,64 @@ func TestASnapshotWithOnlyItsProvisionalLabel(t *testing.T) {
 		found := len(news.Found) == 1 && news.Found[0].Name == "s" && news.Found[0].Size == 1<<20
 		if err != nil || found != c.found || hasSnapshot(local.Snapshots, 1) != c.found || len(news.Held) > 0 {
 			t.Errorf("%s: reported %+v, kept %+v, error %v", name, news, local.Snapshots, err)
+		}
+	}
+}
+
+// keeperWithSnapshots returns the keeper of a volume with n labeled snapshots, and a function that runs one step.
+func keeperWithSnapshots(t *testing.T, n uint64) (*snapshotKeeper, func()) {
+	k, rec := testKeeper(t)
+	k.w = testWorker(t)
+	k.w.gate = NewNodeGate(k.w.clock, time.Second)
+	k.w.gate.Extend(env.Boot(time.Hour), 1)
+	for id := uint64(1); id <= n; id++ {
+		layer := k.m.snapshots
+		if err := errors.Join(layer.Prepare(id), layer.Cut(t.Context(), id, nil), layer.Commit(t.Context(), id, 1<<20)); err != nil {
+			t.Fatal(err)
+		}
+		rec.Snapshots = append(rec.Snapshots, fsmstorage.Snapshot{ID: id, Name: "s", State: fsmstorage.SnapshotReady, Nodes: []string{"n1"}})
+	}
+	k.w.reps.want = &desired{node: "n1", storage: fsmstorage.State{Volumes: map[string]*fsmstorage.Volume{theID: rec}}}
+	step := func() {
+		if err := k.step(t.Context(), k.w.stateOf(theID)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	step() // writes the labels
+	step()
+	return k, step
+}
+
+func TestAnIdleKeeperOnlyChecksForChanges(t *testing.T) {
+	const n = 20
+	k, step := keeperWithSnapshots(t, n)
+	check := testing.AllocsPerRun(10, func() { k.m.snapshots.Status() })
+	if idle := testing.AllocsPerRun(10, step); idle > check+2 {
+		t.Errorf("an idle step allocates %v times, and the status of the layer alone %v times", idle, check)
+	}
+	if woken := testing.AllocsPerRun(10, func() { k.settled = keeperInputs{}; step() }); woken > check+3*n {
+		t.Errorf("a step after a change allocates %v times, as if it converted all %d labels", woken, n)
+	}
+
+	// No notification announces a write, or a change of another volume.
+	used := k.m.snapshotReport.Load().Used
+	if err := k.m.snapshots.WriteAt(t.Context(), bytes.Repeat([]byte{1}, 1<<19), 0, 0); err != nil {
+		t.Fatal(err)
+	}
+	if step(); k.m.snapshotReport.Load().Used <= used {
+		t.Errorf("the report still shows %d bytes after a write", used)
+	}
+	rec := k.w.stateOf(theID).rec.Clone()
+	rec.Snapshots[0].Removed = true
+	clone := &fsmstorage.Volume{Origin: &fsmstorage.Origin{Volume: theID, Snapshot: 1}}
+	for _, volumes := range []map[string]*fsmstorage.Volume{{theID: &rec, "clone": clone}, {theID: &rec}} {
+		k.w.reps.want = &desired{node: "n1", storage: fsmstorage.State{Volumes: volumes}}
+		step()
+		if volumes["clone"] != nil {
+			step() // settles after the new label
+		}
+		if local, _ := k.m.snapshots.Status(); hasSnapshot(local.Snapshots, 1) != (volumes["clone"] != nil) {
+			t.Errorf("with %d volumes, %d snapshots are left", len(volumes), len(local.Snapshots))
 		}
 	}
 }

@@ -32,6 +32,8 @@ type snapshotState struct {
 	keepers map[string]*snapshotKeeper // by volume
 	pins    fsmstorage.Pins
 	pinsOf  *desired // the state from which pins was computed
+	// pinsVersion increases whenever pins changes.
+	pinsVersion uint64
 }
 
 // init prepares s for the volume directory dir.
@@ -53,12 +55,35 @@ func (s *snapshotState) wake(uuid string) {
 
 // pinsIn returns the pins of a state, which are computed once for all volumes.
 func (s *snapshotState) pinsIn(want *desired) fsmstorage.Pins {
+	pins, _ := s.versionedPins(want)
+	return pins
+}
+
+// versionedPins is like pinsIn, and also returns a number that is the same only for equal pins.
+func (s *snapshotState) versionedPins(want *desired) (fsmstorage.Pins, uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.pinsOf != want {
-		s.pins, s.pinsOf = want.storage.Pins(), want
+		pins := want.storage.Pins()
+		if !maps.Equal(pins, s.pins) {
+			s.pinsVersion++
+		}
+		s.pins, s.pinsOf = pins, want
 	}
-	return s.pins
+	return s.pins, s.pinsVersion
+}
+
+// tick makes every keeper check whether its inputs have changed without a notification. One timer for all of
+// them wakes the process only once.
+func (s *snapshotState) tick() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, k := range s.keepers {
+		select {
+		case k.tick <- struct{}{}:
+		default:
+		}
+	}
 }
 
 // volumeState is what the worker currently knows about a volume.
@@ -106,6 +131,11 @@ func (w *worker) superviseSnapshots(ctx context.Context) {
 			w.snapshots.space.Measure(ctx)
 		}
 	})
+	w.wg.Go(func() {
+		for w.clock.Sleep(ctx, snapshotInterval) == nil {
+			w.snapshots.tick()
+		}
+	})
 	for ctx.Err() == nil {
 		began := w.clock.Now()
 		w.reps.mu.Lock()
@@ -135,7 +165,7 @@ func (w *worker) ensureKeeper(ctx context.Context, m *localReplica, rec *fsmstor
 	defer s.mu.Unlock()
 	k := s.keepers[m.uuid]
 	if k == nil {
-		k = &snapshotKeeper{w: w, m: m, kick: make(chan struct{}, 1)}
+		k = &snapshotKeeper{w: w, m: m, kick: make(chan struct{}, 1), tick: make(chan struct{}, 1)}
 		s.keepers[m.uuid] = k
 		w.wg.Go(func() {
 			k.run(ctx)
