@@ -35,6 +35,9 @@ type VolumeReport struct {
 	Error string `json:"error,omitempty"`
 	// Lost is true if this node cannot reach the disks of a volume that another node could serve.
 	Lost bool `json:"lost,omitempty"`
+	// Absent is set if the node's data disk is mounted and writable, but has none of the replica's files, as
+	// after a replacement of the disk. Since clusterformat.Recovery.
+	Absent bool `json:"absent,omitempty"`
 	// NoSpace is the Unix time at which a host's write last failed because the disk was full, or 0.
 	NoSpace int64 `json:"no_space,omitempty"`
 	// Checks holds the replica's checksum statistics, or nil if it has no checksums. The numbers

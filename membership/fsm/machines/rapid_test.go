@@ -222,6 +222,15 @@ func commandOf(t interface{ Fatal(...any) }, draw uint64, i int, c *machines.Clu
 	case 81:
 		return members.SetKey{Node: node, Incarnation: inc, Key: sum(req)}
 	case 80:
+		if r.IntN(2) == 0 {
+			release := storage.TombstoneRelease{Node: node, Volumes: map[string]uint64{cfg.UUID: 1}}
+			c.Read(func(v machines.View) {
+				for id, g := range v.Storage.Shared().Gone {
+					release.Volumes[id] = g.Index
+				}
+			})
+			return release
+		}
 		return storage.VolumeAges{Node: cfg.Primary,
 			Volumes: []storage.CopiesAges{{UUID: cfg.UUID, Epoch: cfg.Epoch, Ages: map[string]uint64{node: volEpoch}}}}
 	case 79:

@@ -88,6 +88,7 @@ const (
 	kindLossSettle
 	kindRecordsOutdated
 	kindDeletedReplicaRemove
+	kindTombstoneRelease
 )
 
 // NewVolume describes a volume to be created. Config.Epoch is 1 and Config.Others is empty.
@@ -375,8 +376,8 @@ func (*Machine) Kinds() []fsm.Kind {
 		row(kindVolumePrefer, "volume-prefer", func() any { return new(VolumePrefer) }),
 		row(kindVolumeResize, "volume-resize", func() any { return new(VolumeResize) }),
 		row(kindReplicaAdd, "replica-add", func() any { return new(ReplicaAdd) }),
-		{Number: kindReplicaRemove, Name: "replica-remove", Since: 1, MaxVersion: 2,
-			Later: []uint32{formatWithRemovalEpoch}, New: func() any { return new(ReplicaRemove) }},
+		{Number: kindReplicaRemove, Name: "replica-remove", Since: 1, MaxVersion: 3,
+			Later: []uint32{formatWithRemovalEpoch, clusterformat.Recovery}, New: func() any { return new(ReplicaRemove) }},
 		row(kindReplicaErased, "replica-erased", func() any { return new(ReplicaErased) }),
 		{Number: kindVolumeForce, Name: "volume-force", Since: 1, MaxVersion: 3, Later: []uint32{FormatWithUses, clusterformat.Recovery},
 			New: func() any { return new(VolumeForce) }},
@@ -406,6 +407,8 @@ func (*Machine) Kinds() []fsm.Kind {
 			New: func() any { return new(RecordsOutdated) }},
 		{Number: kindDeletedReplicaRemove, Name: "deleted-replica-remove", Since: clusterformat.Recovery, MaxVersion: 1,
 			New: func() any { return new(DeletedReplicaRemove) }},
+		{Number: kindTombstoneRelease, Name: "tombstone-release", Since: clusterformat.TombstoneEnd, MaxVersion: 1,
+			New: func() any { return new(TombstoneRelease) }},
 		settingsKind[VolumeSet](kindVolumeSet, "volume-set"),
 		{Number: kindOverAllowance, Name: "over-allowance-set", Since: FormatWithAllowance, MaxVersion: 1,
 			New: func() any { return new(OverAllowanceSet) }},

@@ -24,6 +24,7 @@ type checker struct {
 	volumes    map[string]*volumeHistory // by UUID
 	workers    map[string]Worker         // by node
 	format     uint32                    // the cluster format at the previous check
+	ended      int                       // Machine.endedTombstones at the previous check
 }
 
 // volumeHistory is the previous state of a volume. It is a copy, so that the checker also detects a
@@ -224,13 +225,19 @@ func sameConfig(a, b *replica.Config) bool {
 		slices.Equal(a.ISR, b.ISR) && slices.Equal(a.Others, b.Others)
 }
 
-// checkRemovals checks that a removed volume leaves a tombstone, without which no node erases it.
+// checkRemovals checks that a removed volume leaves a tombstone, without which no node erases it. If
+// checks were skipped, the tombstone may have ended since.
 func (c *checker) checkRemovals() error {
+	ended := c.m.endedTombstones - c.ended
+	c.ended = c.m.endedTombstones
 	for id := range c.volumes {
 		if c.m.s.Volumes[id] != nil || c.m.s.Deleted[id] != nil {
 			continue
 		}
 		if c.m.s.Gone[id] == nil {
+			ended--
+		}
+		if ended < 0 {
 			return fmt.Errorf("volume %s has disappeared without a tombstone", id)
 		}
 		delete(c.volumes, id)

@@ -43,6 +43,8 @@ type Machine struct {
 	users    Users
 
 	shared atomic.Pointer[State] // cached view of s for readers; nil after s has changed
+	// endedTombstones counts the tombstones that this process has ended. Only the invariants read it.
+	endedTombstones int
 }
 
 // New returns a state machine with empty state. Call Bind before the first Apply.
@@ -96,7 +98,7 @@ func (m *Machine) Volume(uuid string) (Volume, bool) {
 	return v.Clone(), true
 }
 
-// Gone reports whether a volume has been deleted. The nodes may not have closed their replicas yet.
+// Gone reports whether a volume is deleted, and some node may still have a replica of it.
 func (m *Machine) Gone(uuid string) bool { return m.s.Gone[uuid] != nil || m.s.Deleted[uuid] != nil }
 
 // NodeUse implements fsm.NodeUser.

@@ -58,6 +58,8 @@ type ReplicaRemove struct {
 	Node    string `json:"node"`
 	// Epoch, if it is set, makes the command fail unless the volume still has this epoch.
 	Epoch uint64 `json:"epoch,omitempty"`
+	// Lost counts the replica in Volume.Short, so that the volume gets another one. Since clusterformat.Recovery.
+	Lost bool `json:"lost,omitempty"`
 }
 
 // formatWithRemovalEpoch is the first cluster format that has ReplicaRemove.Epoch.
@@ -141,6 +143,9 @@ func (WorkerSet) FSMKind() (fsm.ID, uint16, uint32) { return fsm.Storage, kindWo
 
 // FSMKind implements fsm.Command.
 func (c ReplicaRemove) FSMKind() (fsm.ID, uint16, uint32) {
+	if c.Lost {
+		return fsm.Storage, kindReplicaRemove, 3
+	}
 	if c.Epoch != 0 {
 		return fsm.Storage, kindReplicaRemove, 2
 	}
@@ -441,7 +446,11 @@ func (m *Machine) replicaRemove(index uint64, c *ReplicaRemove) (any, error) {
 	n := v.Config.Clone()
 	n.ISR = slices.DeleteFunc(n.ISR, func(s string) bool { return s == c.Node })
 	n.Others = slices.DeleteFunc(n.Others, func(o replica.Other) bool { return o.Node == c.Node })
-	m.replicaRemoved(v, c.Node)
+	if c.Lost {
+		v.Short++
+	} else {
+		m.replicaRemoved(v, c.Node)
+	}
 	v.without(index, c.Request, c.Node, n)
 	return v.Clone(), nil
 }

@@ -73,7 +73,7 @@ type Volume struct {
 
 	// Ages holds the last reported data generation of each in-sync replica (see VolumeAges).
 	Ages map[string]uint64 `json:"ages,omitempty"`
-	// Short is the number of replicas that were lost with their nodes and have not been replaced
+	// Short is the number of replicas that were lost with their nodes or disks and have not been replaced
 	// (see replicaRemoved).
 	Short int `json:"short,omitempty"`
 	// Kept specifies how long the volume is retained. It is set during and after the deletion, and
@@ -184,11 +184,12 @@ func (v *Volume) Clone() Volume {
 }
 
 // Gone is the tombstone of a removed volume. A node erases a replica only when it is named by
-// {uuid, epoch} (SAFETY §4), and never merely because it finds no record.
+// {uuid, epoch} (SAFETY §4), and never merely because it finds no record. TombstoneRelease ends the
+// tombstone.
 type Gone struct {
 	Name    string   `json:"name"`
 	Epoch   uint64   `json:"epoch"`
-	Members []string `json:"members"` // nodes with a replica
+	Members []string `json:"members"` // nodes that may still have a replica
 	Index   uint64   `json:"index"`
 }
 
