@@ -16,6 +16,7 @@ var WorkerRequests = []WorkerRequest{
 	{Kind: VolumeRead, Worker: Storage, Evicted: true},
 	{Kind: VolumeRemoved, Worker: Storage},
 	{Kind: VolumeErased, Worker: Storage},
+	{Kind: VolumeTombstones, Worker: Storage},
 	{Kind: VolumeAges, Worker: Storage},
 	{Kind: VolumeGiven, Worker: Storage},
 	{Kind: VolumeGrown, Worker: Storage},

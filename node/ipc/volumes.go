@@ -19,6 +19,8 @@ const (
 	// {uuid, epoch}: this node no longer has a replica of this or an older epoch
 	VolumeErased = "volume.erased"
 	VolumeAges   = "volume.ages" // an AgesRequest
+	// a storage.TombstoneRelease: this node has carried out the erasure of these volumes
+	VolumeTombstones = "volume.tombstones"
 	// {uuid, epoch}: this node has closed the volume for a handover to another node
 	VolumeGiven = "volume.given"
 	// {uuid, epoch, size}: the backing store of a volume served here has grown

@@ -56,10 +56,12 @@ func (m *Managers) Features() []feature.Feature {
 			Erasures: leader.ExpiredVolumes,
 			WorkerRequests: feature.All(m.Recorder.ApplyVolume, ipc.VolumeReady, ipc.VolumeCAS, ipc.VolumeRead, ipc.VolumeRemoved,
 				ipc.VolumeErased, ipc.VolumeAges, ipc.VolumeGiven, ipc.VolumeGrown, ipc.VolumeWriteThrough, ipc.VolumeNewer,
-				ipc.VolumeSettled),
+				ipc.VolumeSettled, ipc.VolumeTombstones),
 			LeaderTasks: []leader.Task{
 				{Name: "remove deleted volumes of fenced nodes", Every: leader.SlowInterval, Limit: time.Minute,
 					Run: m.Deleter.removeAbandoned},
+				{Name: "end the tombstones of removed nodes", Every: tombstoneInterval, Limit: time.Minute,
+					Run: m.Deleter.releaseTombstonesOfRemovedNodes},
 				{Name: "move shared volumes from dead nodes", Every: leader.SlowInterval, Limit: time.Minute, Run: dead.run},
 				{Name: "move shared volumes from nodes that lost their disks", Every: leader.SlowInterval, Limit: time.Minute,
 					Run: lost.run},

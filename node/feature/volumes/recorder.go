@@ -40,6 +40,9 @@ func (m *Recorder) ApplyVolume(ctx context.Context, from string, q ipc.Request) 
 	if q.Kind == ipc.VolumeAges {
 		return m.recordAges(ctx, from, q)
 	}
+	if q.Kind == ipc.VolumeTombstones {
+		return m.confirmErasures(ctx, from, q)
+	}
 	var b ipc.VolumeRequest
 	if err := json.Unmarshal(q.Body, &b); err != nil {
 		return 0, api.Errorf(api.CodeUsage, "", "decode worker request %s: %v", q.Kind, err)
@@ -60,13 +63,10 @@ func (m *Recorder) ApplyVolume(ctx context.Context, from string, q ipc.Request) 
 		return last, err
 	}
 	var v storage.Volume
-	var ok, gone bool
-	m.Cluster().Read(func(w machines.View) {
-		v, ok = w.Storage.Volume(b.UUID)
-		gone = w.Storage.Gone(b.UUID)
-	})
+	var ok bool
+	m.Cluster().Read(func(w machines.View) { v, ok = w.Storage.Volume(b.UUID) })
 	switch {
-	case gone && q.Kind == ipc.VolumeRemoved:
+	case !ok && q.Kind == ipc.VolumeRemoved: // a repeated request, which may arrive after the tombstone has ended
 		return m.Cluster().Index(), nil
 	case !ok:
 		return 0, api.Errorf(api.CodeNotFound, "", "volume %q not found", b.UUID)

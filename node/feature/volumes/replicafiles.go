@@ -96,10 +96,12 @@ func (m *Stores) strays() (map[string]backup.Stray, error) {
 	if err := m.checkMounted(); err != nil {
 		return nil, err
 	}
-	var st *storage.State
-	m.Cluster().Read(func(v machines.View) { st = v.Storage.Shared() })
+	// A volume can be created while the directory is read, and the tombstone of another one can end.
+	before := m.Storage()
 	return backup.Strays(m.Config.VolumeDir(), m.Boot, func(id string) bool {
-		return st.Volumes[id] != nil || st.Deleted[id] != nil || st.Gone[id] != nil
+		return slices.ContainsFunc([]*storage.State{before, m.Storage()}, func(st *storage.State) bool {
+			return st.Volumes[id] != nil || st.Deleted[id] != nil || st.Gone[id] != nil
+		})
 	})
 }
 

@@ -9,9 +9,11 @@ import (
 	"time"
 
 	"go.uber.org/zap"
+	"golang.org/x/sys/unix"
 
 	"github.com/blockhouse-san/blockhouse/block/replica"
 	"github.com/blockhouse-san/blockhouse/block/storeurl"
+	"github.com/blockhouse-san/blockhouse/internal/volumedir"
 	fsmstorage "github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 )
 
@@ -23,6 +25,8 @@ type opened struct {
 	storedSize int64
 	// unfilled becomes fillState.marked.
 	unfilled bool
+	// absent becomes volume.absent.
+	absent bool
 }
 
 // retryStore is the retry interval for a backing store that could not be opened.
@@ -103,6 +107,15 @@ func (w *worker) openReplica(ctx context.Context, want *desired, rec *fsmstorage
 	return w.openOnStore(ctx, want, rec, store, marker)
 }
 
+// isAbsent reports whether the replica on node has existed, and the volume directory is fit for replicas but has
+// no trace of it. If any of its data, metadata or snapshots are left, an operator must decide.
+func (w *worker) isAbsent(rec *fsmstorage.Volume, node string) bool {
+	id, files := rec.Config.UUID, w.files()
+	return rec.Store == "" && rec.Made(node) &&
+		isMissing(files.storePath(id)) && isMissing(files.replicaPath(id)) && isMissing(files.snapshotPath(id)) &&
+		volumedir.Dir{Path: files.dir, DataDir: w.cfg.DataDir}.Check() == nil && unix.Access(files.dir, unix.W_OK) == nil
+}
+
 // maxConcurrentOpens is how many local replicas are opened concurrently. Each waits for the disk several
 // times.
 const maxConcurrentOpens = 16
@@ -147,6 +160,7 @@ func (w *worker) openVolumes(ctx context.Context, want *desired, shut []*volume)
 				o.rep, o.err = w.openReplica(ctx, want, rec)
 			}
 			o.unfilled = w.files().isUnfilled(v.uuid)
+			o.absent = o.err != nil && w.isAbsent(rec, want.node)
 			if c <- o; patient.Err() != nil || w.opensSlowly(want.node, rec) {
 				w.checkVolume(v.uuid)
 			}
@@ -166,6 +180,7 @@ func (w *worker) openVolumes(ctx context.Context, want *desired, shut []*volume)
 		case o := <-v.opening:
 			v.opening, v.retryAt, v.storedSize = nil, w.clock.Now().Add(retryStore), o.storedSize
 			v.fill.marked.Store(o.unfilled)
+			v.absent = o.absent
 			w.installStore(v, v.lastCheck.rec, o.rep, o.err)
 		default:
 		}

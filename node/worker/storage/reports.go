@@ -8,6 +8,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/block"
 	"github.com/blockhouse-san/blockhouse/block/integrity"
+	"github.com/blockhouse-san/blockhouse/internal/clusterformat"
 	fsmstorage "github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/ipc"
 )
@@ -51,6 +52,7 @@ func (w *worker) reportOf(want *desired, v *volume, rec *fsmstorage.Volume) ipc.
 	switch {
 	case v.err != nil:
 		r.State, r.Error = "error", v.err.Error()
+		r.Absent = v.absent && w.reps.format.Load() >= clusterformat.Recovery
 	case v.serving:
 		r.State, r.Error = "serving", w.hung.report(v.uuid)
 	case rec.Config.Primary == want.node:

@@ -128,7 +128,7 @@ func TestRemovedLoserIsSetAside(t *testing.T) {
 		(&setAsideFeature{worker: w}).load()
 		if ordered {
 			v.Dropped = map[string]uint64{"n1": 3}
-			w.eraseDropped(canceled(t), want, want.storage.Volumes)
+			w.eraseOrdered(canceled(t), want)
 			w.wg.Wait()
 		} else {
 			w.keepLeftovers(want)

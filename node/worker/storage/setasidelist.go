@@ -51,6 +51,14 @@ func (a *setAsideState) update(change func(all map[string]ipc.SetAside)) {
 	change(a.all)
 }
 
+// has reports whether a set-aside replica has the given ID.
+func (a *setAsideState) has(id string) bool {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	_, ok := a.all[id]
+	return ok
+}
+
 // list returns the set-aside replicas, oldest first.
 func (a *setAsideState) list() []ipc.SetAside {
 	a.mu.Lock()

@@ -285,44 +285,5 @@ func (w *worker) dropVolumes(ctx context.Context, want *desired) {
 		v.dropped = true
 		w.forgetReservations(id)
 	}
-	w.eraseDropped(ctx, want, want.storage.Volumes)
-	w.eraseDropped(ctx, want, want.storage.Deleted)
-	for id, g := range want.storage.Gone {
-		if !slices.Contains(g.Members, want.node) || w.erased[id] || w.vols[id] != nil {
-			continue
-		}
-		if err := w.eraseReplica(want.node, id, g.Name, g.Epoch); err != nil {
-			w.log.Error("cannot erase the backing store of a removed volume", zap.String("volume", g.Name), zap.Error(err))
-			continue
-		}
-		w.erased[id] = true
-	}
-}
-
-// eraseDropped erases the replicas that were removed from this node and reports the erasure. Until
-// then, the node is not given a new replica of that volume.
-func (w *worker) eraseDropped(ctx context.Context, want *desired, records map[string]*fsmstorage.Volume) {
-	for id, rec := range records {
-		at := rec.Dropped[want.node]
-		if at == 0 || w.vols[id] != nil && !rec.Reaches() {
-			continue
-		}
-		key := fmt.Sprintf("%s@%d", id, at)
-		if w.erased[key] {
-			continue
-		}
-		if err := w.eraseRemovedReplica(want.node, rec, at); err != nil {
-			w.log.Error("cannot erase this node's replica", zap.String("volume", rec.Name), zap.Error(err))
-			continue
-		}
-		w.erased[key] = true
-		w.wg.Go(func() {
-			for ctx.Err() == nil {
-				if _, err := w.link.Request(ctx, ipc.VolumeErased, ipc.VolumeRequest{UUID: id, Epoch: at}); err == nil {
-					return
-				}
-				_ = w.clock.Sleep(ctx, retryStore)
-			}
-		})
-	}
+	w.eraseOrdered(ctx, want)
 }

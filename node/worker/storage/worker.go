@@ -55,7 +55,7 @@ func Run(ctx context.Context, cfg config.Config, log *zap.Logger) error {
 	TuneRuntime()
 	clock := env.Real{}
 	w := &worker{cfg: cfg, log: log.Named("storage"), clock: clock, stop: cancel, gate: NewNodeGate(clock, cfg.Times().TOrphan),
-		vols: map[string]*volume{}, erased: map[string]bool{}, kick: make(chan struct{}, 1),
+		vols: map[string]*volume{}, kick: make(chan struct{}, 1),
 		incarnation: uuid.NewString(), fences: map[string]*fenceProgress{}}
 	w.stopping, w.res.kick, w.reps.reading = ctx.Done(), make(chan struct{}, 1), make(chan struct{}, 1)
 	w.generations.news, w.generations.kick = map[string]fsmstorage.CopiesAges{}, make(chan struct{}, 1)
@@ -123,6 +123,7 @@ type volume struct {
 	gate    *VolumeGate
 	member  *localReplica // nil: not open
 	err     error         // why it cannot be served
+	absent  bool          // err is set, and isAbsent was true
 	dropped bool          // removed from worker.vols
 	opening chan opened   // result of a background open
 	closed  chan error    // result of a background close
@@ -208,7 +209,6 @@ type worker struct {
 	ports           []netip.AddrPort
 	filePortals     []filePortal // of listen.iscsi, in its order
 	lastReports     []ipc.VolumeReport
-	erased          map[string]bool // removed volumes whose store is gone
 	names           configNames     // of configurations
 	accepted        []target.Target // last targets that the server accepted
 	reach           AccessList      // see reached
@@ -229,6 +229,7 @@ type worker struct {
 
 	reps            replicas
 	snapshots       snapshotState
+	erasures        erasureProgress
 	desertion       desertion
 	generations     generationBuffer
 	features        []feature
