@@ -113,7 +113,8 @@ func readState(p *status.View, state *machines.Cluster) {
 		p.Members, p.Storage, p.Reserved, p.Locks = v.Members.State(), v.Storage.Shared(), v.PR.State(), v.Locks.State()
 		p.NodeLabels, p.Differences, p.Passes = policy.LabelsIn(v), policy.DifferencesIn(v), policy.PassesIn(v)
 		p.Unverified, p.Replacements = policy.UnverifiedIn(v), policy.ReplacementsIn(v)
-		p.ErasurePause = leader.ErasurePauseIn(v)
+		healing, _ := policy.Healing.In(v) // the leader logs a setting that cannot be decoded, and rebuilds nothing
+		p.ErasurePause, p.SelfHealing = leader.ErasurePauseIn(v), healing.On()
 		p.Fences = v.Fencing.OpenFences()
 		p.History, _ = v.Fencing.History(0, 0)
 		p.Held = v.Fencing.AllHeld()

@@ -1,6 +1,7 @@
 package erasure
 
 import (
+	"fmt"
 	"maps"
 
 	"github.com/blockhouse-san/blockhouse/api"
@@ -95,6 +96,15 @@ func (o Order) IfUnchanged() Order {
 		c.Epoch = o.volume.Config.Epoch
 		o.command = c
 	}
+	return o
+}
+
+// AbsentReplica returns the automatic order to give up the replica of v on a node whose new data disk has no files
+// of it. The volume then counts the replica as lost. The order fails if the volume's replicas have changed.
+func AbsentReplica(v *storage.Volume, node string) Order {
+	request := fmt.Sprintf("absent/%s/%d", node, v.Config.Epoch)
+	o := Replica(Automatic, v, node, request, "the data disk of "+node+" has no files of it")
+	o.command = storage.ReplicaRemove{Request: request, UUID: v.Config.UUID, Node: node, Epoch: v.Config.Epoch, Lost: true}
 	return o
 }
 

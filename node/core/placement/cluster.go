@@ -5,6 +5,7 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"sync"
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/block/file"
@@ -27,11 +28,13 @@ type Cluster struct {
 	volumes []*storage.Volume // sorted by name
 	// reserved holds the bytes that running and planned copies may still write, by node.
 	reserved map[string]int64
-	// failing is the set of nodes that report an unusable replica, or on which a resync keeps failing.
+	// failing is the set of nodes that report an unusable replica, or on which a resync keeps failing. A replica
+	// that is merely absent from a new disk does not count.
 	failing map[string]bool
 	// stuck is the set of replicas that do not start to synchronize. LossTimer.Observe fills it.
 	stuck map[replicaID]bool
 	paths *Paths
+	pins  func() storage.Pins
 	// planned is the set of volumes that a rebalance plan changes.
 	planned map[*storage.Volume]bool
 	// examined counts the candidate nodes that planning has examined, as a measure of its cost.
@@ -53,7 +56,7 @@ func NewCluster(p *status.RelocationInput) *Cluster {
 	}
 	c := &Cluster{view: p, gate: status.ErasureGate(&p.ErasureInput), nodes: StorageNodes(nodes, p.Storage.Volumes),
 		byName: map[string]*StorageNode{}, reserved: map[string]int64{}, failing: map[string]bool{}, stuck: map[replicaID]bool{}}
-	c.ranking, c.paths = rankingOf(c.nodes), NewPaths(&p.NodeInput)
+	c.ranking, c.paths, c.pins = rankingOf(c.nodes), NewPaths(&p.NodeInput), sync.OnceValue(p.Storage.Pins)
 	for i := range c.nodes {
 		c.byName[c.nodes[i].Node] = &c.nodes[i]
 	}
@@ -64,7 +67,7 @@ func NewCluster(p *status.RelocationInput) *Cluster {
 			if o.State == core.NewCopy {
 				c.reserved[o.Node] += max(c.need(v)-c.allocated(v, o.Node), 0)
 			}
-			if c.broken(v, o.Node) || c.keepsFailing(v, o.Node) {
+			if c.broken(v, o.Node) && !p.IsAbsent(v.Config.UUID, o.Node) || c.keepsFailing(v, o.Node) {
 				c.failing[o.Node] = true
 			}
 		}

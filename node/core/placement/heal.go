@@ -12,6 +12,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/fencing"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
+	"github.com/blockhouse-san/blockhouse/node/erasure"
 )
 
 // loss identifies a lost replica. node is empty if the replica was removed with its node.
@@ -40,6 +41,8 @@ type LossTimer struct {
 	idle  map[replicaID]env.Boot // since when each out-of-sync replica could have been synchronizing
 	// drained holds the last time at which each node was seen drained.
 	drained map[string]env.Boot
+	// absent holds a loss of each volume whose replica is absent from its node's disk, by UUID.
+	absent map[string]loss
 }
 
 // stuckAfter is how long a replica on a member may fail to start or to advance its resync before it is stuck.
@@ -88,7 +91,7 @@ func (t *LossTimer) Observe(c *Cluster, now env.Boot, wall time.Time) {
 			evicted[h.Node] = h.At
 		}
 	}
-	next := map[loss]env.Boot{}
+	next, absent := map[loss]env.Boot{}, map[string]loss{}
 	for _, v := range c.volumes {
 		for _, l := range c.losses(v) {
 			since, known := t.since[l]
@@ -98,6 +101,12 @@ func (t *LossTimer) Observe(c *Cluster, now env.Boot, wall time.Time) {
 					since = now.Add(-min(max(wall.Sub(at), 0), MaxHealingDelay))
 				}
 			}
+			if at, ok := t.inheritedStart(v); ok && l.node == "" {
+				since = min(since, at)
+			}
+			if c.view.IsAbsent(l.uuid, l.node) {
+				absent[l.uuid] = l
+			}
 			// An unfinished replacement is canceled even on a drained node, so its delay keeps running.
 			if at, was := t.drained[l.node]; was && ReplacedBy(v, l.node) == "" {
 				since = max(since, at)
@@ -105,7 +114,7 @@ func (t *LossTimer) Observe(c *Cluster, now env.Boot, wall time.Time) {
 			next[l] = since
 		}
 	}
-	t.since = next
+	t.since, t.absent = next, absent
 }
 
 const (
@@ -224,25 +233,37 @@ func (c *Cluster) Heal(h Healing) (moves, cancel []api.Move) {
 			case paused:
 				m = blocked(m, "more than half of the storage nodes are down")
 			default:
-				switch to := c.target(v, c.domains(v.Config.ISR, l.node), nil); {
-				case to == nil:
-					m = blocked(m, c.whyNoTarget(v))
-				case c.urgent(l) && h.left(l) > 0 && c.betterNode(v, to) != "":
-					m.Reason = "the rebuild waits for " + c.betterNode(v, to) + ", because " + to.Node +
-						" shares a zone or rack with another replica"
-				case left > 0 && h.Off:
-					m = blocked(m, "self-healing is off")
-				case left > 0:
-					m.Reason = fmt.Sprintf("the rebuild starts in %v", (left + time.Second - 1).Truncate(time.Second))
-				default:
-					c.reserve(v, l.node, to)
-					m.To, planned = to.Node, true
-				}
+				m = c.rebuild(h, v, l)
+				planned = m.To != "" && m.State == api.MovePending
 			}
 			moves = append(moves, m)
 		}
 	}
 	return moves, cancel
+}
+
+// rebuild returns the move for a lost replica of a volume that can get a new one.
+func (c *Cluster) rebuild(h Healing, v *storage.Volume, l loss) api.Move {
+	m, left, refill := replicaMove(v, l.node), c.left(h, l), c.refillable(v, l.node)
+	switch to := c.target(v, c.domains(v.Config.ISR, l.node), nil); {
+	case l.node == "" && to == nil && c.awaitsErasure(v) != "" && left <= 0:
+		m.Reason = "the rebuild waits until " + c.awaitsErasure(v) + " has erased its previous replica"
+	case to == nil && !refill:
+		m = blocked(m, c.whyNoRebuild(v, l.node))
+	case c.urgent(l) && h.left(l) > 0 && c.betterNode(v, to) != "":
+		m.Reason = "the rebuild waits for " + c.betterNode(v, to) + ", because " + to.Node +
+			" shares a zone or rack with another replica"
+	case left > 0 && h.Off:
+		m = blocked(m, "self-healing is off")
+	case left > 0:
+		m.Reason = fmt.Sprintf("the rebuild starts in %v", (left + time.Second - 1).Truncate(time.Second))
+	case refill && (to == nil || c.gate.Check(erasure.AbsentReplica(v, l.node)) == nil):
+		m = c.refill(v, m)
+	default:
+		c.reserve(v, l.node, to)
+		m.To = to.Node
+	}
+	return m
 }
 
 // ReplacedBy returns the node whose replica of v is being replaced by the replica on node, or "".

@@ -43,7 +43,7 @@ func unmovedSnapshots(v *storage.Volume, pins storage.Pins, old string) []*stora
 
 // awaitSnapshots adds the snapshots that it is waiting for to a move whose new replica is in sync.
 func (c *Cluster) awaitSnapshots(v *storage.Volume, m api.Move) api.Move {
-	left := unmovedSnapshots(v, c.view.Storage.Pins(), m.From)
+	left := unmovedSnapshots(v, c.pins(), m.From)
 	if len(left) == 0 {
 		return m
 	}

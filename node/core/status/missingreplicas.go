@@ -40,6 +40,24 @@ func missingReplicaAdvice(p *View, v *api.Volume) (action, command string) {
 			"if there will be no such machine, run " + advice.Run("node remove %s", r.Awaited[0]), "clusteradm token create"
 	case r.Rebuilding:
 		return "wait for the replica to be rebuilt", "clusteradm cluster self-heal"
+	case p.SelfHealing:
+		return "add a replica to the volume, or wait until self-healing adds one", advice.Run("volume replica add %s", v.Name)
 	}
 	return "add a replica to the volume", advice.Run("volume replica add %s", v.Name)
+}
+
+// IsAbsent reports whether a running node has a usable data disk without any files of its replica of a volume.
+func (p *NodeInput) IsAbsent(id, node string) bool {
+	r := p.Leases[node].Report(id)
+	return r != nil && r.Absent && p.RunsStorage(node) && !StorageUnmounted(p.Leases[node])
+}
+
+// absentReplicaAdvice returns the advice for a replica for which IsAbsent is true. replace is the command that
+// rebuilds only this replica.
+func (p *View) absentReplicaAdvice(node, replace string) (action, command string) {
+	action = "the data disk of " + node + " has no files of this replica; if that is the wrong disk, mount the right one; otherwise "
+	if p.SelfHealing {
+		return action + "wait until self-healing rebuilds the replica (clusteradm cluster self-heal shows when), or rebuild it now", replace
+	}
+	return action + "rebuild the replica, or run clusteradm cluster self-heal on to rebuild all replicas of that disk", replace
 }

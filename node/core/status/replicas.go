@@ -268,6 +268,10 @@ func redundancyAdvice(p View, v *api.Volume) (code api.ProblemCode, action, comm
 		if StorageUnmounted(p.Leases[r.Node]) {
 			return api.ProblemVolumeReplicaFailed, "mount the data disk on " + r.Node, advice.Run("node show %s", r.Node)
 		}
+		if p.IsAbsent(v.UUID, r.Node) {
+			action, command = p.absentReplicaAdvice(r.Node, replace)
+			return api.ProblemVolumeReplicaFailed, action, command
+		}
 		if v.Encrypted && p.replicaError(r.Node, v.UUID) != "" {
 			return api.ProblemVolumeReplicaFailed, "if the cause concerns a key, follow its advice; otherwise repair or " +
 				"remount the disk on " + r.Node + "; only if the data or the key file is lost, run " + replace, show

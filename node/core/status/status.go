@@ -50,6 +50,8 @@ type View struct {
 	Standby map[string]bool
 	// FencesPrograms is the result of the function with that name. It is set only on the leader.
 	FencesPrograms map[string]bool
+	// SelfHealing is set if lost replicas are rebuilt automatically.
+	SelfHealing bool
 	// CutOff holds the running hosts that have no path to the primary of a volume that they use, by volume
 	// UUID. It is set only on the leader.
 	CutOff map[string][]string

@@ -2,7 +2,8 @@
 // rebalances the cluster. node/core/placement decides, and this package applies the decisions.
 //
 // The package only ever adds a replica that replaces another one. The leader's volume maintenance
-// removes the old replica once the new one is in sync, so no move reduces redundancy. All progress
+// removes the old replica once the new one is in sync, so no move reduces redundancy. The only
+// exception is a replica that is absent from a replaced disk, and therefore has no data. All progress
 // is in the cluster state, so a new leader continues where the previous one stopped.
 package relocation
 
@@ -211,6 +212,8 @@ func (b *batch) start(ctx context.Context, moves []api.Move, running int, cause 
 	for _, m := range moves {
 		switch {
 		case m.State != api.MovePending || m.To == "" || m.Reason != "":
+		case placement.IsRefill(m): // it copies nothing yet
+			b.erase(ctx, m, erasure.AbsentReplica(b.view.Storage.Volumes[m.UUID], m.From))
 		case m.Kind == api.MovePrimary:
 			if handovers < b.parallel && b.apply(ctx, m, storage.VolumePrefer{UUID: m.UUID, Node: m.To}) {
 				handovers++
@@ -237,10 +240,15 @@ func cancellation(p *status.View, m api.Move, cause string) erasure.Order {
 
 // cancel carries out a cancellation, unless the gate withholds it.
 func (b *batch) cancel(ctx context.Context, m api.Move, cause string) {
+	b.erase(ctx, m, cancellation(b.view, m, cause))
+}
+
+// erase commits the order for a move, unless the volume has changed or the gate withholds the order.
+func (b *batch) erase(ctx context.Context, m api.Move, o erasure.Order) {
 	if !b.unchanged(m) {
 		return
 	}
-	if _, err := b.Erase(ctx, cancellation(b.view, m, cause)); !erasure.IsWithheld(err) {
+	if _, err := b.Erase(ctx, o); !erasure.IsWithheld(err) {
 		b.note(m, err)
 	}
 }
@@ -250,10 +258,15 @@ func (r *relocator) erasures(p status.View) []erasure.Order {
 	c := placement.NewCluster(&p.RelocationInput)
 	out := c.Replaced()
 	s, _ := r.settings() // the leader task logs the error, and cancels nothing
-	var abandoned []api.Move
+	var rebuilds, abandoned []api.Move
 	if s.healing.On() {
 		r.observe(c)
-		_, abandoned = r.heal(c, s.healing)
+		rebuilds, abandoned = r.heal(c, s.healing)
+	}
+	for _, m := range rebuilds {
+		if placement.IsRefill(m) {
+			out = append(out, erasure.AbsentReplica(p.Storage.Volumes[m.UUID], m.From))
+		}
 	}
 	for node := range s.evacuations {
 		abandoned = append(abandoned, c.Abandoned(node)...)
