@@ -43,6 +43,10 @@ BENCH_aged = $(call bench-program,bench,./test/bench,aged)
 # The cost of snapshots and encryption, compared with a plain volume: -rows REGEXP, -reps 15, -size 1024, -help.
 BENCH_snapshots = $(call bench-program,bench,./test/bench,snapshots)
 
+# The CPU time and the bytes of one operation in a small and a ten times larger cluster, in about five minutes:
+# -rows REGEXP (volumes, snapshots, backups, erased), -reps 20, -dir /dev/shm, -help.
+BENCH_growth = $(call bench-program,bench,./test/bench,growth)
+
 # mkfs-gfs and fsck-gfs compared with gfs2-utils, in 5 to 20 minutes: -rows REGEXP, -reps 3, -files 1000000,
 # -dir /dev/shm, -out bin/bench-gfs.md, -json FILE, -help.
 BENCH_gfs = $(call bench-program,bench-gfs,./test/bench/gfs)

@@ -72,7 +72,8 @@ func TestSmoke(t *testing.T) {
 func TestBadArguments(t *testing.T) {
 	t.Parallel()
 	for _, a := range [][]string{{"-servers", "lio"}, {"-rows", "("}, {"-reps", "0"}, {"-size", "1"}, {"x"},
-		{"commits", "-rows", "none"}, {"commits", "-reps", "0"}, {"commits", "-beside", "missing"}} {
+		{"commits", "-rows", "none"}, {"commits", "-reps", "0"}, {"commits", "-beside", "missing"},
+		{"growth", "-rows", "none"}, {"growth", "-reps", "0"}} {
 		if err := run(a, nil, &strings.Builder{}); err == nil {
 			t.Errorf("%v is taken", a)
 		}

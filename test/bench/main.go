@@ -6,7 +6,7 @@
 // tgtd is measured twice, with Debian's defaults and tuned. CPU time is the user and system time of
 // the target's process.
 //
-// The subcommands volumes, snapshots and commits measure the volumes of running clusters.
+// The subcommands volumes, snapshots, commits and growth measure the volumes of running clusters.
 package main
 
 import (
@@ -98,6 +98,8 @@ func run(args, self []string, w io.Writer) error {
 			return snapshots(args[1:], w)
 		case "aged":
 			return aged(args[1:], w)
+		case "growth":
+			return growth(args[1:], w)
 		case "commits":
 			return commits(args[1:], self, w)
 		}
