@@ -44,6 +44,7 @@ linters:
             - "${base-path}/dlm/wire/**"
             - "${base-path}/gfs/ondisk/**"
             - "${base-path}/membership/fsm/**"
+            - "${base-path}/internal/fsrecord/**"
             - "${base-path}/block/replica/core/**"
             - "${base-path}/node/core/status/**"
             - "${base-path}/node/core/placement/**"

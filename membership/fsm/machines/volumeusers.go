@@ -4,22 +4,13 @@ import (
 	"encoding/json"
 	"maps"
 	"slices"
-	"strconv"
 
 	"github.com/blockhouse-san/blockhouse/internal/advice"
+	"github.com/blockhouse-san/blockhouse/internal/fsrecord"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/settings"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 )
-
-// filesystemsSetting is the key under which node/feature/filesystems stores its records.
-const filesystemsSetting = "filesystems"
-
-// filesystemRecord holds the fields of a managed filesystem on which Apply depends.
-type filesystemRecord struct {
-	Volume   string `json:"volume"` // UUID; empty until the volume exists
-	Removing bool   `json:"removing"`
-}
 
 // volumeUsers implements storage.Users.
 type volumeUsers struct {
@@ -39,8 +30,8 @@ func (u volumeUsers) VolumeUsers(uuid, name string) storage.Uses {
 }
 
 func (u volumeUsers) filesystems(uuid, name string) (uses storage.Uses) {
-	var all map[string]filesystemRecord
-	stored, ok := u.settings.Get(filesystemsSetting)
+	var all map[string]fsrecord.Use
+	stored, ok := u.settings.Get(fsrecord.Setting)
 	if !ok || json.Unmarshal([]byte(stored.Value), &all) != nil {
 		return nil // the feature reports a setting that cannot be decoded
 	}
@@ -59,19 +50,8 @@ func (u volumeUsers) filesystems(uuid, name string) (uses storage.Uses) {
 // filesystem again before they mount it (SAFETY §9.19).
 func (u volumeUsers) VolumeReplaced(index uint64, old, replacement string) {
 	u.services.VolumeReplaced(old, replacement)
-	var all map[string]map[string]json.RawMessage
-	stored, ok := u.settings.Get(filesystemsSetting)
-	if !ok || json.Unmarshal([]byte(stored.Value), &all) != nil {
-		return
-	}
-	changed := false
-	for _, r := range all {
-		if string(r["volume"]) == strconv.Quote(old) {
-			r["volume"], r["existing"] = strconv.AppendQuote(nil, replacement), []byte("true")
-			r["rollback"], changed = strconv.AppendUint(nil, index, 10), true
-		}
-	}
-	if text, err := json.Marshal(all); changed && err == nil {
-		u.settings.Overwrite(filesystemsSetting, string(text))
+	stored, _ := u.settings.Get(fsrecord.Setting)
+	if value, changed := fsrecord.ReplaceVolume(stored.Value, old, replacement, index); changed {
+		u.settings.Overwrite(fsrecord.Setting, value)
 	}
 }

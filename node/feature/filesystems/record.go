@@ -8,6 +8,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/gfs/mkfs"
+	"github.com/blockhouse-san/blockhouse/internal/fsrecord"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/lockspace"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
@@ -19,38 +20,28 @@ import (
 // records holds the filesystems by name.
 type records map[string]*record
 
-var stored = setting.Key[records]{Name: "filesystems"}
+var stored = setting.Key[records]{Name: fsrecord.Setting}
 
 // record is the desired state of a filesystem and the progress toward that state.
 type record struct {
+	fsrecord.Common
 	// ID is the request ID with which the volume is created. It is also the UUID in the superblock,
 	// unless an adopted filesystem has kept its own.
 	ID       uuid.UUID `json:"id"`
-	Volume   string    `json:"volume,omitempty"` // UUID; empty until the volume exists
-	Replicas int       `json:"replicas"`         // at creation
-	Mount    string    `json:"mount"`
-	Options  string    `json:"options,omitempty"`
-	Format   format    `json:"format"`
+	Replicas int       `json:"replicas"` // at creation
+	// Format provides only the lock table and the journals that the last adoption has found if Existing is set.
+	Format format `json:"format"`
 	// Logical is set instead of Volume for a filesystem on a logical volume (clusterformat.LogicalVolumes).
 	Logical *logicalVolume `json:"logical,omitempty"`
 
 	// Request counts the operators' requests. A new request makes the agents retry immediately.
 	Request uint64 `json:"request"`
-	// Hosts maps each host to the request that last told it to mount. A host mounts once for each
-	// such request and each boot, so that an operator can unmount the filesystem.
-	Hosts map[string]uint64 `json:"hosts"`
 	// Leaving lists the former hosts that still have the disk.
 	Leaving    []string `json:"leaving,omitempty"`
-	Removing   bool     `json:"removing,omitempty"`
 	KeepVolume bool     `json:"keep_volume,omitempty"`
 
-	// Existing is set if the volume has data, and must never be formatted. Format then provides only
-	// the lock table and the journals that the last adoption has found.
-	Existing bool `json:"existing,omitempty"`
 	// Suspended makes the hosts unmount the filesystem, so that a rollback can start.
 	Suspended bool `json:"suspended,omitempty"`
-	// Rollback is the last rollback of the volume that the record reflects, if Existing is set.
-	Rollback uint64 `json:"rollback,omitempty"`
 	// Generation counts the rollbacks. Within one generation, the filesystem can only grow.
 	Generation uint64 `json:"generation,omitempty"`
 
