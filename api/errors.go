@@ -101,6 +101,8 @@ const (
 	// ReasonIdentical means that the object exists with exactly the requested parameters and secrets.
 	// Release 0.3.0 and older give no reason in that case.
 	ReasonIdentical Reason = "identical"
+	// ReasonInProgress narrows a timeout. The cluster continues the read, and the same request waits for it again.
+	ReasonInProgress Reason = "in_progress"
 )
 
 // WithReason sets the reason of e and returns e.

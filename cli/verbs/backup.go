@@ -60,7 +60,7 @@ func backupView() view[api.Backup] {
 func (a *app) backupCmd() *cobra.Command {
 	list := a.listVerb("list REPOSITORY", "List the backups in a repository, oldest first",
 		func(ctx context.Context, args []string) error {
-			l, err := sendList(ctx, a, backupsIn(args[0]))
+			l, err := whileInProgress(ctx, a, func() (api.List[api.Backup], error) { return sendList(ctx, a, backupsIn(args[0])) })
 			if err != nil {
 				return err
 			}

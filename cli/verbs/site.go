@@ -135,7 +135,10 @@ func (a *app) siteRepository(c *cobra.Command, q api.RepositoryAdd) (string, err
 }
 
 func (a *app) recoverSite(ctx context.Context, q api.SiteRecover, dryRun bool) error {
-	plan, err := callInTime(ctx, a, api.RoutePlanSiteRecovery, q)
+	request := func(route api.Endpoint[api.SiteRecover, api.SiteRecovery]) (api.SiteRecovery, error) {
+		return whileInProgress(ctx, a, func() (api.SiteRecovery, error) { return callInTime(ctx, a, route, q) })
+	}
+	plan, err := request(api.RoutePlanSiteRecovery)
 	switch {
 	case err != nil:
 		return err
@@ -150,7 +153,7 @@ func (a *app) recoverSite(ctx context.Context, q api.SiteRecover, dryRun bool) e
 		return err
 	}
 	q.Plan = plan.Plan
-	if _, err := callInTime(ctx, a, api.RouteRecoverSite, q); err != nil {
+	if _, err := request(api.RouteRecoverSite); err != nil {
 		return err
 	}
 	return a.followSite(ctx)

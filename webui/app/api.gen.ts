@@ -2744,6 +2744,7 @@ export type Reason =
   | "expired"
   | "rate_limit"
   | "identical"
+  | "in_progress"
   | "has_snapshots"
   | "no_space"
   | "no_session"
