@@ -27,18 +27,18 @@ import (
 // If an external iSNS server is configured, the leader registers the cluster's targets with it. No
 // cluster operation waits for that server.
 
-// keyExternal is the key of the setting that names the external server. Its value is a
-// registration.
-const keyExternal = "isns.elsewhere"
+// ExternalSetting is the key of the setting that names the external server. Its value is a
+// Registration.
+const ExternalSetting = "isns.elsewhere"
 
-// registration configures the external server with which the cluster registers.
-type registration struct {
+// Registration configures the external server with which the cluster registers.
+type Registration struct {
 	On      bool   `json:"on,omitempty"`
 	Address string `json:"address,omitempty"`
 	Port    int    `json:"port,omitempty"`
 }
 
-func (r registration) server() string {
+func (r Registration) server() string {
 	if !r.On || r.Address == "" {
 		return ""
 	}
@@ -55,9 +55,9 @@ type externalState struct {
 	err error
 }
 
-func (s *server) registration() (r registration, version uint64) {
+func (s *server) registration() (r Registration, version uint64) {
 	s.Cluster().Read(func(v machines.View) {
-		x, _ := v.Settings.Get(keyExternal)
+		x, _ := v.Settings.Get(ExternalSetting)
 		_ = json.Unmarshal([]byte(x.Value), &r) // a missing value means disabled
 		version = x.Version
 	})
@@ -197,7 +197,7 @@ func (s *server) externalSet(ctx context.Context, _ api.Principal, q api.ISNSReg
 	if err != nil {
 		return api.Done{}, err
 	}
-	res, err := s.Apply(ctx, settings.Set{Key: keyExternal, Value: string(b), Version: version})
+	res, err := s.Apply(ctx, settings.Set{Key: ExternalSetting, Value: string(b), Version: version})
 	if err == nil {
 		err = res.Err
 	}

@@ -25,15 +25,15 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/core/scratch"
 )
 
-// These are keys in the cluster's settings. Their values are, in this order, config, isns.Last,
+// These are keys in the cluster's settings. Their values are, in this order, Config, isns.Last,
 // isns.Entity, isns.Domain and isns.Set, encoded as JSON.
 const (
-	keyConfig = "isns"
-	keyLast   = "isns.last"
+	ConfigSetting = "isns"
+	keyLast       = "isns.last"
 	// keyEntity is followed by a hash of the identifier, which may be too long for a key.
-	keyEntity = "isns.entity."
-	keyDomain = "isns.domain." // followed by the domain's ID
-	keySet    = "isns.set."
+	keyEntity    = "isns.entity."
+	DomainPrefix = "isns.domain." // followed by the domain's ID
+	SetPrefix    = "isns.set."
 )
 
 // quota limits what the name service keeps in the cluster state. SourceBytes admits the largest
@@ -56,7 +56,7 @@ func (s *server) database() *isns.DB {
 	if s.mu.db != nil && s.mu.at == at {
 		return s.mu.db
 	}
-	var c config
+	var c Config
 	var values *settings.State
 	var nodes []members.Record
 	var st *storage.State
@@ -89,13 +89,13 @@ func load(db *isns.DB, key, value string) error {
 			return err
 		}
 		db.Entities[strings.ToLower(e.ID())] = &e
-	case strings.HasPrefix(key, keyDomain):
+	case strings.HasPrefix(key, DomainPrefix):
 		var d isns.Domain
 		if err := json.Unmarshal([]byte(value), &d); err != nil {
 			return err
 		}
 		db.Domains[d.ID] = &d
-	case strings.HasPrefix(key, keySet):
+	case strings.HasPrefix(key, SetPrefix):
 		var x isns.Set
 		if err := json.Unmarshal([]byte(value), &x); err != nil {
 			return err
@@ -106,7 +106,7 @@ func load(db *isns.DB, key, value string) error {
 }
 
 // control reports whether the iSCSI node with this name and address is an iSNS control node.
-func (c config) control(name string, from netip.Addr) bool {
+func (c Config) control(name string, from netip.Addr) bool {
 	return slices.ContainsFunc(c.Control, func(x api.ISNSControl) bool {
 		p, err := netip.ParsePrefix(x.From)
 		return err == nil && name == x.Name && p.Contains(from)
@@ -209,22 +209,22 @@ func (s *server) commit(ctx context.Context, old, db *isns.DB) error {
 	}
 	for id, d := range db.Domains {
 		if old.Domains[id] != d {
-			writes = append(writes, write{keyDomain + strconv.Itoa(int(id)), d})
+			writes = append(writes, write{DomainPrefix + strconv.Itoa(int(id)), d})
 		}
 	}
 	for id := range old.Domains {
 		if db.Domains[id] == nil {
-			writes = append(writes, write{keyDomain + strconv.Itoa(int(id)), nil})
+			writes = append(writes, write{DomainPrefix + strconv.Itoa(int(id)), nil})
 		}
 	}
 	for id, x := range db.Sets {
 		if old.Sets[id] != x {
-			writes = append(writes, write{keySet + strconv.Itoa(int(id)), x})
+			writes = append(writes, write{SetPrefix + strconv.Itoa(int(id)), x})
 		}
 	}
 	for id := range old.Sets {
 		if db.Sets[id] == nil {
-			writes = append(writes, write{keySet + strconv.Itoa(int(id)), nil})
+			writes = append(writes, write{SetPrefix + strconv.Itoa(int(id)), nil})
 		}
 	}
 

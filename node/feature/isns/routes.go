@@ -116,11 +116,11 @@ func (s *server) problems(p status.View) (out []api.Problem) {
 func (s *server) set(ctx context.Context, _ api.Principal, q api.ISNSSet) (api.Done, error) {
 	s.changing.Lock()
 	defer s.changing.Unlock()
-	var c config
+	var c Config
 	var version uint64
 	s.Cluster().Read(func(v machines.View) {
 		c = configOf(v)
-		x, _ := v.Settings.Get(keyConfig)
+		x, _ := v.Settings.Get(ConfigSetting)
 		version = x.Version
 	})
 	did := "nothing was changed"
@@ -151,7 +151,7 @@ func (s *server) set(ctx context.Context, _ api.Principal, q api.ISNSSet) (api.D
 	if err != nil {
 		return api.Done{}, err
 	}
-	res, err := s.Apply(ctx, settings.Set{Key: keyConfig, Value: string(b), Version: version})
+	res, err := s.Apply(ctx, settings.Set{Key: ConfigSetting, Value: string(b), Version: version})
 	if err == nil {
 		err = res.Err
 	}

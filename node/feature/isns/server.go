@@ -272,21 +272,21 @@ func (s *server) wait(ctx context.Context, from netip.Addr) error {
 	return s.Clock.Sleep(ctx, late)
 }
 
-// config is the cluster's iSNS configuration.
-type config struct {
+// Config is the cluster's iSNS configuration.
+type Config struct {
 	On      bool              `json:"on,omitempty"`
 	Control []api.ISNSControl `json:"control,omitempty"`
 }
 
-func (s *server) settings() (c config) {
+func (s *server) settings() (c Config) {
 	s.Cluster().Read(func(v machines.View) { c = configOf(v) })
 	return c
 }
 
-func configOf(v machines.View) (c config) {
-	x, _ := v.Settings.Get(keyConfig)
+func configOf(v machines.View) (c Config) {
+	x, _ := v.Settings.Get(ConfigSetting)
 	if x.Value != "" && json.Unmarshal([]byte(x.Value), &c) != nil {
-		return config{}
+		return Config{}
 	}
 	return c
 }

@@ -19,8 +19,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/settings"
 )
 
-// receiverPrefix starts the key of a receiver's setting. The receiver's name follows.
-const receiverPrefix = settings.SealedPrefix + "receiver."
+// ReceiverPrefix starts the key of a receiver's setting. The receiver's name follows.
+const ReceiverPrefix = settings.SealedPrefix + "receiver."
 
 const (
 	maxReceivers = 16
@@ -55,7 +55,7 @@ type secrets struct {
 
 // receiversIn returns the receivers, sorted by name.
 func receiversIn(v machines.View) (out []receiver) {
-	for _, key := range v.Settings.KeysWithPrefix(receiverPrefix) {
+	for _, key := range v.Settings.KeysWithPrefix(ReceiverPrefix) {
 		x, _ := v.Settings.Get(key)
 		s, ok := v.Settings.GetSealed(key)
 		r := receiver{sealed: s, version: x.Version}
@@ -73,16 +73,16 @@ func (n *notifier) receivers() (out []receiver) {
 
 // store seals the secrets and commits the receiver, unless its setting has changed since r.version.
 func (n *notifier) store(ctx context.Context, r *receiver, s secrets) error {
-	value, err := n.Keys.SealSetting(ctx, receiverPrefix+r.Name, r, s)
+	value, err := n.Keys.SealSetting(ctx, ReceiverPrefix+r.Name, r, s)
 	if err != nil {
 		return err
 	}
-	_, err = n.Apply(ctx, settings.Set{Key: receiverPrefix + r.Name, Value: value, Version: r.version})
+	_, err = n.Apply(ctx, settings.Set{Key: ReceiverPrefix + r.Name, Value: value, Version: r.version})
 	return err
 }
 
 func (n *notifier) openSecrets(ctx context.Context, r *receiver) (s secrets, err error) {
-	err = n.Keys.OpenSetting(ctx, receiverPrefix+r.Name, r.sealed, &s)
+	err = n.Keys.OpenSetting(ctx, ReceiverPrefix+r.Name, r.sealed, &s)
 	return s, err
 }
 

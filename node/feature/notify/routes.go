@@ -92,7 +92,7 @@ func (n *notifier) remove(ctx context.Context, _ api.Principal, req api.ByName) 
 	if err != nil {
 		return api.Done{}, err
 	}
-	res, err := n.Apply(ctx, settings.Delete{Key: receiverPrefix + r.Name, Version: r.version})
+	res, err := n.Apply(ctx, settings.Delete{Key: ReceiverPrefix + r.Name, Version: r.version})
 	text := "receiver " + r.Name + " was removed"
 	if err == nil {
 		n.Event("receiver.removed", text, map[string]any{"receiver": r.Name})

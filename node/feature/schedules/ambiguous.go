@@ -58,9 +58,9 @@ func stepsOverSunday(weekdays string) bool {
 	})
 }
 
-// Expression returns an unambiguous expression for the times of a stored schedule. The arguments are the
+// unambiguous returns an unambiguous expression for the times of a stored schedule. The arguments are the
 // fields when and as_cron of its record.
-func Expression(when string, asCron bool) string {
+func unambiguous(when string, asCron bool) string {
 	words := wordsOf(when)
 	ambiguous := checkUnambiguous(when) != nil
 	switch {
@@ -102,7 +102,7 @@ func listDays(field string, bits uint64) string {
 }
 
 // expression returns the expression that describes the times of a schedule's runs.
-func (r *record) expression() string { return Expression(r.When, r.AsCron) }
+func (d Definition) expression() string { return unambiguous(d.When, d.AsCron) }
 
 func (r *record) sameTimes(other *record) bool {
 	return r.expression() == other.expression() && r.TimeZone == other.TimeZone
@@ -127,7 +127,7 @@ func (s *scheduler) setWhen(rec *record, when string, old *record) (warning stri
 		if err := checkUnambiguous(rec.When); err != nil {
 			return "", usage("ambiguous schedule %.80q: %v", rec.When, err)
 		}
-		rec.AsCron = Expression(rec.When, false) != rec.When
+		rec.AsCron = unambiguous(rec.When, false) != rec.When
 	}
 	if err := rec.plan(s.Clock.Wall()); err != nil {
 		return "", usage("%v", err)

@@ -20,8 +20,8 @@ func TestStoredCronExpressionsKeepTheirTimes(t *testing.T) {
 				if err != nil {
 					t.Fatal(err)
 				}
-				expression := Expression(when, false)
-				if checkUnambiguous(expression) != nil || Expression(expression, false) != expression {
+				expression := unambiguous(when, false)
+				if checkUnambiguous(expression) != nil || unambiguous(expression, false) != expression {
 					t.Errorf("%q becomes %q, which a new schedule would not read in the same way", when, expression)
 				}
 				rec, at := &record{When: when, TimeZone: "UTC"}, time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
@@ -37,7 +37,7 @@ func TestStoredCronExpressionsKeepTheirTimes(t *testing.T) {
 	}
 	for when, want := range map[string]string{"every 1M": "every 1m", "every 1 2h": "every 12h", "daily at 1 2:30": "daily at12:30",
 		"Every 6H": "Every 6H", "0 3 */2 * *": "0 3 */2 * *", "0 3 1-7 * */7": "0 3 1-7 * 0"} {
-		if got := Expression(when, false); got != want {
+		if got := unambiguous(when, false); got != want {
 			t.Errorf("%q becomes %q, want %q", when, got, want)
 		}
 	}
@@ -57,9 +57,8 @@ func TestOnlyAStoredScheduleMayBeAmbiguous(t *testing.T) {
 	}
 	// A script that has added such a schedule to release 0.3.0 can still be repeated.
 	for when, runsAs := range map[string]string{"every 1M": "every 1m", "0 3 1-7 * */7": "0 3 1-7 * 0"} {
-		r.must(stored.Update(ctx, r.Host, func(all *records) error {
-			(*all)["old"] = &record{Job: "gated", Params: json.RawMessage("0"), When: when, TimeZone: "UTC"}
-			return nil
+		r.must(r.replace(ctx, "old", func(*record) (*record, error) {
+			return &record{Job: "gated", Params: json.RawMessage("0"), When: when, TimeZone: "UTC"}, nil
 		}))
 		s, err := r.add(ctx, admin, api.ScheduleCreate{Name: "old", When: when})
 		if err != nil || *s.Changed || s.When != when || s.RunsAs != runsAs || !strings.Contains(s.Warning, runsAs) {

@@ -68,7 +68,7 @@ func (*backupJob) requested(q api.ScheduleJob) bool { return q.Backup != nil }
 
 // refuseRemoval returns an error if a schedule uses a repository.
 func (j *backupJob) refuseRemoval(repository string) error {
-	all, err := stored.Get(j.Host)
+	all, err := readAll(j.Host)
 	for _, name := range slices.Sorted(maps.Keys(all)) {
 		var p api.BackupSchedule
 		if rec := all[name]; rec.Job == api.JobBackup && json.Unmarshal(rec.Params, &p) == nil && p.Repository == repository {

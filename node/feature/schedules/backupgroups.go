@@ -77,7 +77,7 @@ func backupRequest(r *run, repository string, p api.ScheduledService) services.S
 
 // runSnapshots returns a function that reports whether a snapshot belongs to a run that is in progress.
 func (j *backupJob) runSnapshots() (func(*storage.Snapshot) bool, error) {
-	all, err := stored.Get(j.Host)
+	all, err := readAll(j.Host)
 	var tags []string
 	for _, rec := range all {
 		if rec.Job == api.JobBackup && rec.Current != "" {

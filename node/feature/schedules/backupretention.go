@@ -37,7 +37,7 @@ func policyOf(schedule, zone string, p api.BackupSchedule) volumebackup.Policy {
 
 // waitingBackups returns the orders for the backups that the last run of each schedule could not remove.
 func (s *scheduler) waitingBackups(view status.View, backups *volumebackup.Backups) (out []erasure.Order) {
-	all, _ := stored.Get(s.Host) // no schedule runs after an error
+	all, _ := readAll(s.Host) // no schedule runs after an error
 	for name, rec := range all {
 		var p api.BackupSchedule
 		if rec.Job == api.JobBackup && json.Unmarshal(rec.Params, &p) == nil {

@@ -20,11 +20,10 @@ import (
 // unless the request changes the times.
 func (s *scheduler) edit(ctx context.Context, who api.Principal, req api.Named[api.ScheduleEdit]) (api.Schedule, error) {
 	name := req.Name
-	all, err := stored.Get(s.Host)
+	old, err := read(s.Host, name)
 	if err != nil {
 		return api.Schedule{}, err
 	}
-	old := all[name]
 	if old == nil {
 		return api.Schedule{}, notFound(name)
 	}

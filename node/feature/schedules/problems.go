@@ -22,7 +22,7 @@ func (s *scheduler) problems(p status.View) (out []api.Problem) {
 	if p.Stale {
 		return nil
 	}
-	all, err := stored.Get(s.Host)
+	all, err := readAll(s.Host)
 	if err != nil {
 		return []api.Problem{{Severity: api.HealthDegraded, Code: api.ProblemScheduleFailed, Kind: "schedule",
 			What: "no schedule can run", Cause: err.Error(), Action: "upgrade clusterd on every node"}}

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -12,30 +13,48 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/blockhouse-san/blockhouse/api"
-	"github.com/blockhouse-san/blockhouse/node/core/setting"
 )
 
-// These limits bound the size of the setting, which every checkpoint writes to the Raft log.
 const (
-	maxSchedules = 32
-	maxRuns      = 10
-	maxItems     = 50
-	maxDetail    = 512 // bytes
+	// maxSchedules bounds the work of the leader, which checks every schedule once a second.
+	maxSchedules = 1000
+	// maxSharedSchedules applies instead while every checkpoint writes all schedules to the Raft log.
+	maxSharedSchedules = 32
 )
 
-// records holds the schedules by name.
-type records map[string]*record
+// These limits bound the size of one schedule in the cluster state.
+const (
+	maxRuns   = 10
+	maxItems  = 50
+	maxDetail = 512 // bytes
+)
 
-var stored = setting.Key[records]{Name: "schedules"}
-
-// record is a schedule in the cluster state.
-type record struct {
+// Definition is the part of a schedule's record that a user has chosen.
+type Definition struct {
 	Job      string          `json:"job"`
 	Params   json.RawMessage `json:"params"`
 	When     string          `json:"when"`
 	TimeZone string          `json:"time_zone"`
 	// AsCron is set if When has its meaning in cron, and release 0.3.0 would give it another.
 	AsCron bool `json:"as_cron,omitempty"`
+}
+
+// Request returns the request that adds the schedule. Its volumes are given by the UUIDs of their identities.
+func (d Definition) Request(name string) (api.ScheduleCreate, error) {
+	q := api.ScheduleCreate{Name: name, When: d.expression(), TimeZone: d.TimeZone}
+	text, err := json.Marshal(map[string]json.RawMessage{d.Job: d.Params})
+	if err == nil {
+		err = json.Unmarshal(text, &q.ScheduleJob)
+	}
+	if err == nil && q.ScheduleJob == (api.ScheduleJob{}) {
+		err = errors.New("this release has no such job")
+	}
+	return q, err
+}
+
+// record is a schedule in the cluster state.
+type record struct {
+	Definition
 	// Series is set if the schedule must not expire the snapshots of earlier schedules with its name. It
 	// is a tag in the ID of each run.
 	Series string `json:"series,omitempty"`
@@ -152,13 +171,10 @@ func notFound(name string) error {
 
 // update commits the changes that change makes to a schedule, and returns the new record.
 func (s *scheduler) update(ctx context.Context, name string, change func(*record) error) (*record, error) {
-	ctx, cancel := context.WithTimeout(ctx, requestTime)
-	defer cancel()
-	all, err := stored.Update(ctx, s.Host, func(all *records) error {
-		if (*all)[name] == nil {
-			return notFound(name)
+	return s.replace(ctx, name, func(rec *record) (*record, error) {
+		if rec == nil {
+			return nil, notFound(name)
 		}
-		return change((*all)[name])
+		return rec, change(rec)
 	})
-	return all[name], err
 }

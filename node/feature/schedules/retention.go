@@ -98,7 +98,7 @@ func expiryReason(schedule string) string { return "schedule " + schedule + " no
 
 // erasures returns the orders for the snapshots that the next runs remove even without a new snapshot.
 func (s *scheduler) erasures(p status.View) (out []erasure.Order) {
-	all, _ := stored.Get(s.Host) // no schedule runs after an error
+	all, _ := readAll(s.Host) // no schedule runs after an error
 	for name, rec := range all {
 		params, ok := retentionOf(rec)
 		zone, err := time.LoadLocation(rec.TimeZone)

@@ -144,9 +144,9 @@ func (s *scheduler) confine(q api.ScheduleCreate) api.ScheduleJob {
 	if q.Snapshot == nil || q.Snapshot.Selector == "" || q.Snapshot.Tenant != "" {
 		return q.ScheduleJob
 	}
-	all, _ := stored.Get(s.Host) // the caller's update reports the error
+	rec, _ := read(s.Host, q.Name) // the caller's update reports the error
 	var old api.SnapshotJob
-	if rec := all[q.Name]; rec != nil && json.Unmarshal(rec.Params, &old) == nil && old.Tenant == "" {
+	if rec != nil && json.Unmarshal(rec.Params, &old) == nil && old.Tenant == "" {
 		return q.ScheduleJob
 	}
 	confined := *q.Snapshot

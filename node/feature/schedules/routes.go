@@ -47,13 +47,17 @@ func (s *scheduler) document(name string, rec *record, warning string) (doc api.
 
 func (s *scheduler) list(ctx context.Context, _ api.Principal, _ api.None) (api.List[api.Schedule], error) {
 	p := s.view(ctx)
-	all, err := stored.Get(s.Host)
+	all, err := readAll(s.Host)
 	if err != nil {
 		return api.List[api.Schedule]{}, err
 	}
 	var items []api.Schedule
 	for _, name := range slices.Sorted(maps.Keys(all)) {
-		doc, err := s.document(name, all[name], "")
+		rec, err := read(s.Host, name) // has the items of the runs
+		if err != nil {
+			return api.List[api.Schedule]{}, err
+		}
+		doc, err := s.document(name, cmp.Or(rec, all[name]), "")
 		if err != nil {
 			return api.List[api.Schedule]{}, err
 		}
@@ -63,15 +67,11 @@ func (s *scheduler) list(ctx context.Context, _ api.Principal, _ api.None) (api.
 }
 
 func (s *scheduler) show(_ context.Context, _ api.Principal, req api.ByName) (api.Schedule, error) {
-	name := req.Name
-	all, err := stored.Get(s.Host)
-	if err != nil {
-		return api.Schedule{}, err
+	rec, err := read(s.Host, req.Name)
+	if err != nil || rec == nil {
+		return api.Schedule{}, cmp.Or(err, notFound(req.Name))
 	}
-	if all[name] == nil {
-		return api.Schedule{}, notFound(name)
-	}
-	return s.document(name, all[name], "")
+	return s.document(req.Name, rec, "")
 }
 
 // authorize returns an error unless the principal may manage schedules of the given kind of job.
@@ -106,8 +106,8 @@ func (s *scheduler) add(ctx context.Context, who api.Principal, q api.ScheduleCr
 		return api.Schedule{}, usage("invalid schedule name %.80q: must be 1 to 64 letters, digits, '-', '_' and '.', "+
 			"start with a letter or digit, and not end with '-'", q.Name)
 	}
-	existing, _ := stored.Get(s.Host) // the update reports the error
-	meaning, err := s.setWhen(rec, q.When, existing[q.Name])
+	existing, _ := read(s.Host, q.Name) // the update reports the error
+	meaning, err := s.setWhen(rec, q.When, existing)
 	if err != nil {
 		return api.Schedule{}, err
 	}
@@ -120,52 +120,35 @@ func (s *scheduler) add(ctx context.Context, who api.Principal, q api.ScheduleCr
 	}
 
 	var earlier string
-	all, err := stored.Update(ctx, s.Host, func(all *records) (err error) {
-		switch old := (*all)[q.Name]; {
+	result, err := s.replace(ctx, q.Name, func(old *record) (_ *record, err error) {
+		switch {
 		case old == nil:
 			earlier, err = s.takeOver(who, q.Name, rec)
-			if err != nil {
-				return err
-			}
+			return rec, cmp.Or(err, checkRoom(s.Host))
 		case old.sameSettings(rec):
-			return nil
-		default:
-			next := advice.Run("schedule remove %s", q.Name) + ", then repeat the command"
-			if old.Job == rec.Job {
-				next = editHelp
-			}
-			return api.Errorf(api.CodeExists, next,
-				"schedule %s already exists with other settings", q.Name).WithReason(api.ReasonMismatch)
+			return old, nil
 		}
-		if len(*all) >= maxSchedules {
-			return api.Errorf(api.CodeRefused, "clusteradm schedule list", "the cluster has reached its limit of %d schedules",
-				maxSchedules)
+		next := advice.Run("schedule remove %s", q.Name) + ", then repeat the command"
+		if old.Job == rec.Job {
+			next = editHelp
 		}
-		if *all == nil {
-			*all = records{}
-		}
-		(*all)[q.Name] = rec
-		return nil
+		return nil, api.Errorf(api.CodeExists, next,
+			"schedule %s already exists with other settings", q.Name).WithReason(api.ReasonMismatch)
 	})
 	if err != nil {
 		return api.Schedule{}, err
 	}
-	doc, err := s.document(q.Name, all[q.Name], advice.JoinWarnings(meaning, warning, earlier))
-	doc.Changed = new(all[q.Name] == rec)
+	doc, err := s.document(q.Name, result, advice.JoinWarnings(meaning, warning, earlier))
+	doc.Changed = new(result == rec)
 	return doc, err
 }
 
 func (s *scheduler) remove(ctx context.Context, who api.Principal, name string) (api.Done, error) {
-	_, err := stored.Update(ctx, s.Host, func(all *records) error {
-		rec := (*all)[name]
+	_, err := s.replace(ctx, name, func(rec *record) (*record, error) {
 		if rec == nil {
-			return notFound(name)
+			return nil, notFound(name)
 		}
-		if err := s.authorize(who, rec.Job); err != nil {
-			return err
-		}
-		delete(*all, name)
-		return nil
+		return nil, s.authorize(who, rec.Job)
 	})
 	return httpapi.Done(fsm.Result{Index: s.Cluster().Index()}, err, "schedule "+name+" was removed")
 }

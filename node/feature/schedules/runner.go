@@ -65,7 +65,7 @@ func checkpoint[P any](ctx context.Context, r *run, change func(progress *P, res
 // tick starts the runs that are due, and makes this node perform exactly the runs that are in
 // progress. The runs continue until termCtx is canceled.
 func (s *scheduler) tick(termCtx context.Context) {
-	all, err := stored.Get(s.Host)
+	all, err := readAll(s.Host)
 	if err != nil {
 		return // status reports the error
 	}

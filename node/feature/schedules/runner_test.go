@@ -84,9 +84,9 @@ func (r *rig) must(_ any, err error) {
 }
 
 func (r *rig) record() *record {
-	all, err := stored.Get(r.Host)
+	rec, err := read(r.Host, "s")
 	r.must(nil, err)
-	return all["s"]
+	return rec
 }
 
 // await runs the leader task until the condition holds.

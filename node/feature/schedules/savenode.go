@@ -117,11 +117,10 @@ func (j *saveJob) currentRun(ctx context.Context, q saveRequest) (p *api.SaveJob
 	if err := j.Current(ctx); err != nil {
 		return nil, 0, api.Errorf(api.CodeNoQuorum, "", "read the current cluster state: %v", err)
 	}
-	all, err := stored.Get(j.Host)
+	rec, err := read(j.Host, q.Schedule)
 	if err != nil {
 		return nil, 0, err
 	}
-	rec := all[q.Schedule]
 	if rec == nil || rec.Job != api.JobSave || rec.Current == "" || rec.Current != q.Run {
 		return nil, 0, api.Errorf(api.CodeConflict, "", "the run of schedule %s is not in progress", q.Schedule)
 	}

@@ -1,6 +1,6 @@
 // Package schedules runs jobs, such as scrubs and saves of the cluster, at regular times.
 //
-// The schedules and the progress of their runs are a setting in the cluster state. The leader
+// The schedules and the progress of their runs are settings in the cluster state. The leader
 // commits the start of a run before it does any work, and the job commits its progress. A new leader
 // therefore continues the run of its predecessor instead of starting another one.
 //
@@ -48,6 +48,9 @@ type scheduler struct {
 	view   func(context.Context) status.View
 	jobs   map[string]job // by kind
 	runner *corejob.Runner
+
+	// updating serializes the changes of schedules, so that their number stays within the limit.
+	updating sync.Mutex
 
 	mu      sync.Mutex
 	blocked map[string]string // why the last attempt to start a due run failed, by schedule name

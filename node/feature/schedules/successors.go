@@ -131,7 +131,7 @@ func findGaps(s *storage.State, all records, ofService map[string][]string, uses
 
 // gaps is findGaps for the state of this node.
 func (s *scheduler) gaps() (out []gap) {
-	all, _ := stored.Get(s.Host) // problems reports the error
+	all, _ := readAll(s.Host) // problems reports the error
 	if len(all) == 0 {
 		return nil
 	}

@@ -10,17 +10,6 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/core/status"
 )
 
-const filesystemsSetting = "filesystems"
-
-// savedFilesystem is the part of a filesystem's record that a user has chosen.
-type savedFilesystem struct {
-	Volume   string            `json:"volume"` // UUID
-	Mount    string            `json:"mount"`
-	Options  string            `json:"options"`
-	Hosts    map[string]uint64 `json:"hosts"`
-	Removing bool              `json:"removing"`
-}
-
 func (p *planner) isFilesystem(v *storage.Volume) bool {
 	for _, f := range p.filesystems {
 		if f.Volume == v.Config.UUID {

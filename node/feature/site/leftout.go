@@ -8,37 +8,43 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/internal/advice"
+	"github.com/blockhouse-san/blockhouse/internal/fsrecord"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/settings"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/policy"
 	"github.com/blockhouse-san/blockhouse/node/core/voters"
+	isnsfeature "github.com/blockhouse-san/blockhouse/node/feature/isns"
+	"github.com/blockhouse-san/blockhouse/node/feature/notify"
+	"github.com/blockhouse-san/blockhouse/node/feature/schedules"
+	"github.com/blockhouse-san/blockhouse/node/feature/users"
+	"github.com/blockhouse-san/blockhouse/node/feature/volumebackup"
 )
-
-const webNamesSetting = "web.names"
 
 // settingFates gives each setting's fate. A key that ends with a dot stands for all keys that it starts. A
 // plan names a setting that is missing here, and a test requires an entry for each setting of this release.
 var settingFates = map[string]string{
-	policy.Labels.Name:   "recovered",
-	policy.Healing.Name:  "recovered",
-	policy.Defaults.Name: "recovered",
-	filesystemsSetting:   "recovered",
-	schedulesSetting:     "recovered",
-	receiverPrefix:       "recovered",
-	isnsSetting:          "recovered",
-	isnsExternalSetting:  "recovered",
-	isnsDomainPrefix:     "recovered",
+	policy.Labels.Name:          "recovered",
+	policy.Healing.Name:         "recovered",
+	policy.Defaults.Name:        "recovered",
+	fsrecord.Setting:            "recovered",
+	schedules.RecordPrefix:      "recovered",
+	schedules.SharedSetting:     "recovered",
+	notify.ReceiverPrefix:       "recovered",
+	isnsfeature.ConfigSetting:   "recovered",
+	isnsfeature.ExternalSetting: "recovered",
+	isnsfeature.DomainPrefix:    "recovered",
 
-	voters.ArbiterSetting:           "named in the plan",
-	repositoryPrefix:                "named in the plan",
-	webNamesSetting:                 "named in the plan",
-	isnsSetPrefix:                   "named in the plan",
-	settings.SealedPrefix + "totp.": "named in the plan, with its user",
+	voters.ArbiterSetting:         "named in the plan",
+	volumebackup.RepositoryPrefix: "named in the plan",
+	users.HostNames.Name:          "named in the plan",
+	isnsfeature.SetPrefix:         "named in the plan",
+	users.SecretPrefix:            "named in the plan, with its user",
 
 	"cluster.keys":                        "the new cluster has its own keys",
 	settings.SealedPrefix + "volume-keys": "a restored volume is encrypted with a key of the new cluster",
 	"saved.master-keys":                   "describes the keys of the lost cluster",
 	"backup.":                             "the new cluster starts its own chains of backups",
+	schedules.ItemsPrefix:                 "describes runs of the lost cluster",
 	"isns.last":                           "clients register again",
 	"isns.entity.":                        "clients register again",
 
@@ -77,8 +83,8 @@ func hasFate(key string) bool {
 func (p *planner) addLeftOut() {
 	p.leaveOutNodes()
 	p.leaveOutCredentials()
-	known := slices.Collect(maps.Values(repositoriesIn(p.here.settings)))
-	for name, r := range sorted(repositoriesIn(p.lost.settings)) {
+	known := slices.Collect(maps.Values(volumebackup.RepositoriesIn(p.here.settings)))
+	for name, r := range sorted(volumebackup.RepositoriesIn(p.lost.settings)) {
 		if !slices.ContainsFunc(known, func(other api.Repository) bool { return other.UUID == r.UUID }) {
 			p.leaveOut("repository", name, "this cluster does not know the repository at "+r.Location,
 				"clusteradm backup repository add --help")
@@ -130,7 +136,7 @@ func (p *planner) leaveOutNodes() {
 		p.leaveOut("node-chap", "all", "the secrets belong to the lost nodes", "clusteradm node chap --help")
 	}
 	var names map[string]string
-	p.decode(webNamesSetting, &names)
+	p.decode(users.HostNames.Name, &names)
 	for name := range sorted(names) {
 		p.leaveOut("web-name", name, "the name refers to the lost nodes", advice.Run("web name add %s", name))
 	}

@@ -11,23 +11,17 @@ import (
 	"github.com/blockhouse-san/blockhouse/isns"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/settings"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
-)
-
-const (
-	receiverPrefix      = settings.SealedPrefix + "receiver."
-	isnsSetting         = "isns"
-	isnsExternalSetting = "isns.elsewhere"
-	isnsDomainPrefix    = "isns.domain."
-	isnsSetPrefix       = "isns.set."
+	isnsfeature "github.com/blockhouse-san/blockhouse/node/feature/isns"
+	"github.com/blockhouse-san/blockhouse/node/feature/notify"
 )
 
 func (p *planner) addReceivers() {
-	for _, key := range p.keysWithPrefix(receiverPrefix) {
+	for _, key := range p.keysWithPrefix(notify.ReceiverPrefix) {
 		var sealed settings.Sealed
 		if !p.decode(key, &sealed) {
 			continue
 		}
-		x := newOutwardItem("receiver", strings.TrimPrefix(key, receiverPrefix))
+		x := newOutwardItem("receiver", strings.TrimPrefix(key, notify.ReceiverPrefix))
 		// Both parts of the setting have the field names of the request. A JSON error could quote a secret.
 		var a receiverAction
 		if secrets := p.open(&x, key, sealed.Secret); secrets != nil &&
@@ -52,24 +46,17 @@ func (a *receiverAction) perform(ctx context.Context, r *run, x *item) error {
 
 // isnsAction configures the iSNS server, and the registration with an external one.
 type isnsAction struct {
-	Server struct {
-		On      bool              `json:"on"`
-		Control []api.ISNSControl `json:"control"`
-	} `json:"server"`
-	External struct {
-		On      bool   `json:"on"`
-		Address string `json:"address"`
-		Port    int    `json:"port"`
-	} `json:"external"`
-	Domains []api.ISNSDomainSet `json:"domains,omitempty"`
+	Server   isnsfeature.Config       `json:"server"`
+	External isnsfeature.Registration `json:"external"`
+	Domains  []api.ISNSDomainSet      `json:"domains,omitempty"`
 }
 
 func (p *planner) addISNS() {
 	var a isnsAction
 	x := newOutwardItem("isns", "settings")
-	p.decode(isnsSetting, &a.Server)
-	p.decode(isnsExternalSetting, &a.External)
-	for _, key := range p.keysWithPrefix(isnsDomainPrefix) {
+	p.decode(isnsfeature.ConfigSetting, &a.Server)
+	p.decode(isnsfeature.ExternalSetting, &a.External)
+	for _, key := range p.keysWithPrefix(isnsfeature.DomainPrefix) {
 		var d isns.Domain
 		if !p.decode(key, &d) {
 			continue
@@ -84,7 +71,7 @@ func (p *planner) addISNS() {
 		}
 		a.Domains = append(a.Domains, set)
 	}
-	if len(p.keysWithPrefix(isnsSetPrefix)) > 0 {
+	if len(p.keysWithPrefix(isnsfeature.SetPrefix)) > 0 {
 		x.note("without discovery domain sets, so all domains are active")
 	}
 	if a.Server.On || a.External.On || len(a.Server.Control)+len(a.Domains) > 0 {

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/fsrecord"
 	"github.com/blockhouse-san/blockhouse/internal/seal"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/access"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/fencing"
@@ -56,10 +57,14 @@ type planner struct {
 	now        time.Time
 	earlier    map[string]*item // the items of the last recovery, by key
 
+	// searched has a backup of each volume for which the plan has looked beyond the newest backup. The plan is valid
+	// only if the catalog has all backups of those volumes.
+	searched []string
+
 	states map[string]api.SiteItemState // of the items so far, by key
 	nodes  map[string]string            // the new name of each lost node that has one
 	// filesystems has the managed filesystems of the lost cluster, by name.
-	filesystems map[string]savedFilesystem
+	filesystems map[string]fsrecord.Common
 }
 
 func newPlanner(q api.SiteRecover, lost, here state, earlier *record) *planner {
@@ -77,7 +82,7 @@ func (p *planner) build() error {
 	if err := cmp.Or(p.mapNodes(), p.checkUsedVolumes()); err != nil {
 		return err
 	}
-	p.decode(filesystemsSetting, &p.filesystems)
+	p.decode(fsrecord.Setting, &p.filesystems)
 	for _, add := range []func(){
 		p.addPlacement, p.addTenants, p.addVolumes, p.addHosts, p.addAccounts, p.addTargets, p.addFilesystems, p.addDisks, p.addServices, p.addShares,
 		// The order of the confirmed items lets the schedules of services find them running.

@@ -12,6 +12,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/block/replica"
+	"github.com/blockhouse-san/blockhouse/internal/fsrecord"
 	"github.com/blockhouse-san/blockhouse/internal/nasconf"
 	"github.com/blockhouse-san/blockhouse/internal/seal"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/access"
@@ -21,6 +22,9 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/settings"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
+	isnsfeature "github.com/blockhouse-san/blockhouse/node/feature/isns"
+	"github.com/blockhouse-san/blockhouse/node/feature/notify"
+	"github.com/blockhouse-san/blockhouse/node/feature/schedules"
 	"github.com/blockhouse-san/blockhouse/node/feature/volumebackup/repo"
 	"github.com/blockhouse-san/blockhouse/service/secret"
 )
@@ -126,6 +130,9 @@ func TestVolumesOfAServiceShowOneMoment(t *testing.T) {
 	s.backUp(2, "a", "b")
 	s.backUp(3, "a")
 	p := s.plan("volume a: pending a2 ~ does not match", "volume b: pending b2")
+	if !slices.Equal(p.searched, []string{"a3", "b2"}) {
+		t.Errorf("the plan needs all backups of the volumes of %v", p.searched)
+	}
 	if got := p.actions["service db"].Service.Spec.Volumes(); !slices.Equal(got, []string{"a", "b"}) {
 		t.Errorf("the service has the volumes %v", got)
 	}
@@ -358,7 +365,7 @@ func TestTenantGetsAQuotaThatFitsItsVolumes(t *testing.T) {
 func TestVolumeThatMissesItsScheduleIsNamed(t *testing.T) {
 	s := newScene(t, "a", "scratch")
 	s.backUp(1, "a")
-	s.set(schedulesSetting, `{"both": {"job": "snapshot", "params": {"volumes": ["id-a", "id-scratch"]}}}`)
+	s.set(schedules.SharedSetting, `{"both": {"job": "snapshot", "params": {"volumes": ["id-a", "id-scratch"]}}}`)
 	s.earlier = s.plan().record
 	addVolume(s.here, "a", "id-a")
 	earlier := s.earlier.byKey()
@@ -394,7 +401,7 @@ func TestVolumeWithoutABackupIsNeverCreated(t *testing.T) {
 	s.backUp(11, "later")
 	s.addService("db", "scratch")
 	s.lost.storage.Targets["t"] = &storage.Target{IQN: "t", LUNs: map[int]*storage.LUN{1: {Volume: "id-a"}, 2: {Volume: "id-scratch"}}}
-	s.set(schedulesSetting, `{"one": {"job": "scrub", "params": {"volumes": ["id-scratch"]}},
+	s.set(schedules.SharedSetting, `{"one": {"job": "scrub", "params": {"volumes": ["id-scratch"]}},
 		"both": {"job": "snapshot", "params": {"volumes": ["id-a", "id-scratch"]}}}`)
 	addVolume(s.here, "scratch", "unrelated")
 	p := s.plan("volume scratch: no-backup", "lun t/1: pending", "lun t/2: left-out ~ no backup", "service db: left-out",
@@ -433,10 +440,10 @@ func TestNothingReachesOutsideWithoutTheConfirmation(t *testing.T) {
 	s.lost.services.Sharing.Users = map[string]nasconf.User{"ann": {Name: "ann", UID: 20001}}
 	s.lost.services.Sharing.Passwords = map[string]service.Sealed{"ann": {Data: s.seal(service.PasswordOwner("ann"), "hidden")}}
 	hook, _ := json.Marshal(settings.Sealed{Public: []byte(`{"name": "hook", "type": "webhook"}`),
-		Secret: s.seal(receiverPrefix+"hook", `{"url": "https://example.com/hidden"}`)})
-	s.set(receiverPrefix+"hook", string(hook))
-	s.set(isnsExternalSetting, `{"on": true, "address": "192.0.2.1"}`)
-	s.set(schedulesSetting, `{"nightly": {"job": "backup", "params": {}}, "odd": {"job": "future", "params": {}}}`)
+		Secret: s.seal(notify.ReceiverPrefix+"hook", `{"url": "https://example.com/hidden"}`)})
+	s.set(notify.ReceiverPrefix+"hook", string(hook))
+	s.set(isnsfeature.ExternalSetting, `{"on": true, "address": "192.0.2.1"}`)
+	s.set(schedules.SharedSetting, `{"nightly": {"job": "backup", "params": {}}, "odd": {"job": "future", "params": {}}}`)
 	s.set("future", "1")
 	p := s.plan("service web: pending", "service-start web: waiting", "address 192.0.2.9@t: waiting", "receiver hook: waiting",
 		"isns settings: waiting", "schedule nightly: waiting", "schedule odd: left-out", "fence-device pdu: left-out",
@@ -467,7 +474,7 @@ func TestNodesAreMappedOrDropped(t *testing.T) {
 	s := newScene(t, "gfs")
 	s.backUp(1, "gfs")
 	s.addService("web").Domain = service.Domain{Nodes: map[string]int{"n1": 1, "n2": 2}, Ordered: true, Restricted: true}
-	s.set(filesystemsSetting, `{"gfs": {"volume": "id-gfs", "mount": "/gfs", "hosts": {"n2": 1}}}`)
+	s.set(fsrecord.Setting, `{"gfs": {"volume": "id-gfs", "mount": "/gfs", "hosts": {"n2": 1}}}`)
 	p := s.plan("service web: pending ~ all nodes instead of n1, n2", "filesystem gfs: pending ~ all nodes instead of n2")
 	if d := p.actions["service web"].Service.Spec.Domain; d.Restricted || len(d.Nodes) > 0 {
 		t.Errorf("the domain is %+v", d)

@@ -2,40 +2,12 @@ package site
 
 import (
 	"context"
-	"encoding/json"
-	"errors"
 	"slices"
 
 	"github.com/blockhouse-san/blockhouse/api"
-	"github.com/blockhouse-san/blockhouse/membership/fsm/settings"
 	"github.com/blockhouse-san/blockhouse/node/feature/schedules"
+	"github.com/blockhouse-san/blockhouse/node/feature/volumebackup"
 )
-
-const (
-	schedulesSetting = "schedules"
-	repositoryPrefix = settings.SealedPrefix + "backup.repository."
-)
-
-// savedSchedule is the part of a schedule's record that a user has chosen.
-type savedSchedule struct {
-	Job      string          `json:"job"`
-	Params   json.RawMessage `json:"params"`
-	When     string          `json:"when"`
-	TimeZone string          `json:"time_zone"`
-	AsCron   bool            `json:"as_cron"`
-}
-
-// job returns the parameters in the form of a request.
-func (s *savedSchedule) job() (j api.ScheduleJob, err error) {
-	text, err := json.Marshal(map[string]json.RawMessage{s.Job: s.Params})
-	if err == nil {
-		err = json.Unmarshal(text, &j)
-	}
-	if err == nil && j == (api.ScheduleJob{}) {
-		err = errors.New("this release has no such job")
-	}
-	return j, err
-}
 
 // volumesOf returns the list of volumes in a job's parameters, or nil if that kind of job has none.
 func volumesOf(j api.ScheduleJob) *[]string {
@@ -50,28 +22,12 @@ func volumesOf(j api.ScheduleJob) *[]string {
 	return nil
 }
 
-// repositoriesIn returns the repositories of a cluster, by name.
-func repositoriesIn(s *settings.State) map[string]api.Repository {
-	out := map[string]api.Repository{}
-	for key, v := range s.Values {
-		var sealed settings.Sealed
-		var r api.Repository
-		if json.Unmarshal([]byte(v.Value), &sealed) == nil && json.Unmarshal(sealed.Public, &r) == nil && key == repositoryPrefix+r.Name {
-			out[r.Name] = r
-		}
-	}
-	return out
-}
-
 func (p *planner) addSchedules() {
-	var all map[string]savedSchedule
-	p.decode(schedulesSetting, &all)
-	for name, s := range sorted(all) {
+	for name, s := range sorted(schedules.DefinitionsIn(p.lost.settings.Keys(), p.decode)) {
 		x := newOutwardItem("schedule", name)
-		when := schedules.Expression(s.When, s.AsCron)
-		x.note(s.Job + ", " + when)
-		j, err := s.job()
-		a := scheduleAction{Create: api.ScheduleCreate{Name: name, When: when, TimeZone: s.TimeZone, ScheduleJob: j}}
+		q, err := s.Request(name)
+		x.note(s.Job + ", " + q.When)
+		a, j := scheduleAction{Create: q}, q.ScheduleJob
 		var service string
 		switch {
 		case err != nil:
@@ -79,7 +35,7 @@ func (p *planner) addSchedules() {
 		case j.Save != nil:
 			j.Save.Nodes = p.newNodes(&x, j.Save.Nodes, false)
 		case j.Backup != nil:
-			a.Repository, service = repositoriesIn(p.lost.settings)[j.Backup.Repository], j.Backup.Service
+			a.Repository, service = volumebackup.RepositoriesIn(p.lost.settings)[j.Backup.Repository], j.Backup.Service
 		case j.Snapshot != nil:
 			service = j.Snapshot.Service
 		}

@@ -50,6 +50,7 @@ type recoverer struct {
 	services services.Definer
 	logins   *targets.Logins
 	jobs     *corejob.Runner
+	reads    corejob.Reads[*source]
 	router   atomic.Pointer[httpapi.Router]
 	// changing keeps the record and the stored actions in step.
 	changing sync.Mutex

@@ -30,30 +30,100 @@ func (r *recoverer) plan(ctx context.Context, q api.SiteRecover) (record, map[st
 	if earlier.Run != "" && slices.Contains([]string{"", earlier.Cluster, earlier.ClusterUUID}, q.Cluster) {
 		return earlier, nil, nil
 	}
-	saves, err := r.backups.ListSaves(ctx, q.Repository)
+	key := q
+	key.Plan = ""
+	src, err := r.reads.Do(ctx, r.Context, r.Host, corejob.Read[*source]{Key: digestOf(key, earlier), Subject: "repository " + q.Repository,
+		Run: func(ctx context.Context, progressed func()) (*source, error) {
+			src, err := r.readSave(ctx, q, &earlier)
+			if err != nil {
+				return nil, err
+			}
+			progressed()
+			return src, r.readCatalog(ctx, q, &earlier, src, progressed)
+		}})
 	if err != nil {
 		return record{}, nil, err
+	}
+	p := r.planner(ctx, q, &earlier, src)
+	err = p.build()
+	return p.record, p.actions, err
+}
+
+// source is what a plan needs from repositories.
+type source struct {
+	saved    *backup.Configuration
+	savedIn  string
+	lastSave uint64
+	warnings []string
+	catalog  repo.Catalog
+}
+
+func (r *recoverer) planner(ctx context.Context, q api.SiteRecover, earlier *record, src *source) *planner {
+	p := newPlanner(q, readState(src.saved.State), readState(r.Cluster()), earlier)
+	p.key, p.catalog, p.Saved, p.SavedIn, p.Warnings = src.saved.Sealing, src.catalog, src.saved.Saved, src.savedIn, slices.Clone(src.warnings)
+	p.now, p.LastSave, p.replicas = r.Clock.Wall(), src.lastSave, r.volumes.LostVolumes(ctx)
+	return p
+}
+
+// readCatalog reads the backups that a plan needs into src. Those are the newest chains, unless the plan has to
+// search for an earlier moment of some volumes.
+func (r *recoverer) readCatalog(ctx context.Context, q api.SiteRecover, earlier *record, src *source, progressed func()) error {
+	lost := readState(src.saved.State)
+	selected := repo.Selection{Cluster: lost.members.UUID, Until: q.At}
+	for id, v := range lost.storage.Volumes {
+		if isLive(v) {
+			selected.Volumes = append(selected.Volumes, id, v.IdentityUUID())
+		}
+	}
+	for _, x := range earlier.Items {
+		if x.Backup != "" {
+			selected.Backups = append(selected.Backups, x.Backup, x.Newest)
+		}
+	}
+	for {
+		c, err := r.backups.Catalog(ctx, q.Repository, selected, progressed)
+		if err != nil {
+			return err
+		}
+		src.catalog = slices.DeleteFunc(c, func(e repo.Entry) bool { return !q.At.IsZero() && e.Time.After(q.At) })
+		p := r.planner(ctx, q, earlier, src)
+		if err := p.build(); err != nil {
+			return err
+		}
+		more := slices.DeleteFunc(p.searched, func(id string) bool { return slices.Contains(selected.Complete, id) })
+		if len(more) == 0 {
+			return nil
+		}
+		selected.Complete = append(selected.Complete, more...)
+	}
+}
+
+// readSave returns a source with the saved configuration that a request means.
+func (r *recoverer) readSave(ctx context.Context, q api.SiteRecover, earlier *record) (*source, error) {
+	saves, err := r.backups.ListSaves(ctx, q.Repository)
+	if err != nil {
+		return nil, err
 	}
 	saves = slices.DeleteFunc(saves, func(s repo.Save) bool { return s.Cluster == r.Self().Cluster })
 	saves, err = selectCluster(saves, q, earlier.ClusterUUID)
 	if err != nil {
-		return record{}, nil, err
+		return nil, err
 	}
 	if earlier.exists() && saves[0].Cluster != earlier.ClusterUUID {
-		return record{}, nil, api.Errorf(api.CodeRefused, "clusteradm site forget",
+		return nil, api.Errorf(api.CodeRefused, "clusteradm site forget",
 			"this cluster already has the record of a recovery of cluster %s (%s)", earlier.Cluster, earlier.ClusterUUID)
 	}
 	lastSave := saves[len(saves)-1].Sequence
 	if saves, err = savesUntil(saves, q.At); err != nil {
-		return record{}, nil, err
+		return nil, err
 	}
 	saved, warnings, err := r.newestSave(ctx, q.Repository, saves)
 	if err != nil {
-		return record{}, nil, err
+		return nil, err
 	}
 	savedIn := q.Repository
 	if q.At.IsZero() && earlier.SavedIn != "" && earlier.SavedIn != savedIn && earlier.Saved.After(saved.Saved) {
-		switch newer, more, err := r.earlierSave(ctx, &earlier); {
+		switch newer, more, err := r.earlierSave(ctx, earlier); {
 		case err == nil:
 			saved, savedIn = newer, earlier.SavedIn
 			warnings = append(more, "the plan keeps the newer configuration from repository "+savedIn)
@@ -61,19 +131,10 @@ func (r *recoverer) plan(ctx context.Context, q api.SiteRecover) (record, map[st
 			warnings = append(warnings, fmt.Sprintf("the plan replaces the configuration of %s with an older one: %s",
 				when(earlier.Saved), httpapi.Error(err).Message))
 		default:
-			return record{}, nil, err
+			return nil, err
 		}
 	}
-	catalog, err := r.backups.Catalog(ctx, q.Repository)
-	if err != nil {
-		return record{}, nil, err
-	}
-	catalog = slices.DeleteFunc(catalog, func(e repo.Entry) bool { return !q.At.IsZero() && e.Time.After(q.At) })
-	p := newPlanner(q, readState(saved.State), readState(r.Cluster()), &earlier)
-	p.key, p.catalog, p.Saved, p.SavedIn, p.Warnings = saved.Sealing, catalog, saved.Saved, savedIn, warnings
-	p.now, p.LastSave, p.replicas = r.Clock.Wall(), lastSave, r.volumes.LostVolumes(ctx)
-	err = p.build()
-	return p.record, p.actions, err
+	return &source{saved: saved, savedIn: savedIn, lastSave: lastSave, warnings: warnings}, nil
 }
 
 // savesUntil returns the saves that are known to be no newer than at, which may be zero. The result is not empty.

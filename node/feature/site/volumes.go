@@ -204,7 +204,7 @@ func (p *planner) chooseMoments(all []*lostVolume) {
 		return set
 	}
 	for _, s := range p.lost.services.List() {
-		alignMoments(members(s.Volumes()), "service "+s.Name)
+		p.alignMoments(members(s.Volumes()), "service "+s.Name)
 	}
 	for _, v := range all {
 		if v.grouped || len(v.usable) == 0 || v.usable[0].Group == nil {
@@ -216,7 +216,7 @@ func (p *planner) chooseMoments(all []*lostVolume) {
 		if !slices.ContainsFunc(set, func(o *lostVolume) bool {
 			return o.State == api.SitePending && o.usable[0].Time.After(newest.Time) && backupIn(o.usable[:1], newest.Group) == nil
 		}) {
-			alignMoments(set, "its snapshot group")
+			p.alignMoments(set, "its snapshot group")
 		}
 	}
 }
@@ -242,7 +242,7 @@ func commonMoment(lists [][]*repo.Entry) *repo.Group {
 }
 
 // alignMoments chooses backups of one moment for the pending volumes of a set. The argument owner names the set.
-func alignMoments(set []*lostVolume, owner string) {
+func (p *planner) alignMoments(set []*lostVolume, owner string) {
 	var unknown []string // these are done, but no backup in the repository shows their moment
 	set = slices.DeleteFunc(set, func(v *lostVolume) bool {
 		isUnknown := v.State == api.SiteDone && v.chosen == nil
@@ -270,6 +270,11 @@ func alignMoments(set []*lostVolume, owner string) {
 		}
 	}
 	moment := commonMoment(allowed)
+	if slices.ContainsFunc(set, func(v *lostVolume) bool { return v.chosen == nil && backupIn(v.usable[:1], moment) == nil }) {
+		for _, v := range set {
+			p.search(v)
+		}
+	}
 	for _, v := range set {
 		switch {
 		case v.chosen != nil:
@@ -280,6 +285,16 @@ func alignMoments(set []*lostVolume, owner string) {
 				"delete those volumes with --now and "+repeatCommand+", which restores another moment; or add --newest")
 		default:
 			v.note("the volumes of " + owner + " have no backups of one moment, so they may not match")
+		}
+	}
+}
+
+// search adds a volume to p.searched, with each UUID that it has had.
+func (p *planner) search(v *lostVolume) {
+	seen := map[string]bool{}
+	for _, e := range v.backups {
+		if !seen[e.Volume.UUID] {
+			seen[e.Volume.UUID], p.searched = true, append(p.searched, e.ID)
 		}
 	}
 }
@@ -337,8 +352,8 @@ func (p *planner) explainNoBackup(v *lostVolume) {
 		v.Next = "to use that backup, run " + p.restoreCommand(v, e) + ", and " + use
 	}
 	var others []string
-	current := repositoriesIn(p.here.settings)[p.Repository]
-	for _, r := range sorted(repositoriesIn(p.lost.settings)) {
+	current := volumebackup.RepositoriesIn(p.here.settings)[p.Repository]
+	for _, r := range sorted(volumebackup.RepositoriesIn(p.lost.settings)) {
 		if r.UUID != current.UUID && r.Encrypted {
 			others = append(others, r.Location)
 		}

@@ -43,8 +43,8 @@ type report struct {
 
 var (
 	recordedConsoles = setting.Key[map[string]report]{Name: "web.consoles"}
-	// hostNames maps each added name to the node whose URL uses it, or to "".
-	hostNames = setting.Key[map[string]string]{Name: "web.names"}
+	// HostNames maps each added name to the node whose URL uses it, or to "".
+	HostNames = setting.Key[map[string]string]{Name: "web.names"}
 )
 
 // maxNames limits the added host names, all of which are in the self-signed certificates.
@@ -83,7 +83,7 @@ func (u *Users) recordConsoles(ctx context.Context) {
 
 // names returns the added host names, sorted.
 func (u *Users) names() []api.WebName {
-	all, err := hostNames.Get(u)
+	all, err := HostNames.Get(u)
 	if err != nil {
 		u.Log.Warn("cannot read the host names of the web console", zap.Error(err))
 	}
@@ -188,7 +188,7 @@ func (u *Users) nameAdd(ctx context.Context, _ api.Principal, q api.WebName) (ap
 	if _, known := u.Record(q.Node); q.Node != "" && !known {
 		return api.Done{}, api.Errorf(api.CodeNotFound, "clusteradm node list", "node %q not found", q.Node)
 	}
-	_, err := hostNames.Update(ctx, u, func(all *map[string]string) error {
+	_, err := HostNames.Update(ctx, u, func(all *map[string]string) error {
 		if _, exists := (*all)[name]; !exists && len(*all) >= maxNames {
 			return api.Errorf(api.CodeRefused, "clusteradm web name remove NAME",
 				"the web console already has %d names", maxNames)
@@ -207,7 +207,7 @@ func (u *Users) nameAdd(ctx context.Context, _ api.Principal, q api.WebName) (ap
 
 func (u *Users) nameRemove(ctx context.Context, _ api.Principal, req api.ByName) (api.Done, error) {
 	name := canonicalHost(req.Name)
-	_, err := hostNames.Update(ctx, u, func(all *map[string]string) error {
+	_, err := HostNames.Update(ctx, u, func(all *map[string]string) error {
 		if _, exists := (*all)[name]; !exists {
 			return api.Errorf(api.CodeNotFound, "clusteradm web name list", "host name %q not found", name)
 		}

@@ -25,8 +25,8 @@ import (
 )
 
 const (
-	// secretPrefix, followed by a user's name, is the setting with the secret of the second factor.
-	secretPrefix = settings.SealedPrefix + "totp."
+	// SecretPrefix, followed by a user's name, is the setting with the secret of the second factor.
+	SecretPrefix = settings.SealedPrefix + "totp."
 	secretSize   = 20 // bytes
 	stepSeconds  = 30
 )
@@ -65,7 +65,7 @@ func (u *Users) verifyCode(c *call, user string, login records.Login) (uint64, e
 	}
 	var sealed settings.Sealed
 	var ok bool
-	u.Cluster().Read(func(v machines.View) { sealed, ok = v.Settings.GetSealed(secretPrefix + user) })
+	u.Cluster().Read(func(v machines.View) { sealed, ok = v.Settings.GetSealed(SecretPrefix + user) })
 	if !ok {
 		return 0, api.Errorf(api.CodeInternal, advice.Run("web user reset-totp %s", user),
 			"the secret of the second factor of user %s is missing", user)
@@ -74,7 +74,7 @@ func (u *Users) verifyCode(c *call, user string, login records.Login) (uint64, e
 	if err != nil {
 		return 0, err
 	}
-	secret, err := key.Open(secretPrefix+user, sealed.Secret)
+	secret, err := key.Open(SecretPrefix+user, sealed.Secret)
 	if err != nil {
 		return 0, fmt.Errorf("decrypt the second factor of user %s: %w", user, err)
 	}
@@ -188,7 +188,7 @@ func (u *Users) addSecondFactor(ctx context.Context, set records.LoginSet, secre
 	if err != nil {
 		return err
 	}
-	name := secretPrefix + set.User
+	name := SecretPrefix + set.User
 	sealed, err := key.Seal(name, []byte(secret), rand.Reader)
 	if err != nil {
 		return fmt.Errorf("encrypt the second factor of user %s: %w", set.User, err)
@@ -212,8 +212,8 @@ func (u *Users) deleteUnusedSecrets(ctx context.Context) {
 	defer u.secrets.Unlock()
 	unused := func() (out []settings.Delete) {
 		u.Cluster().Read(func(v machines.View) {
-			for _, name := range v.Settings.KeysWithPrefix(secretPrefix) {
-				if login, _ := v.Access.Login(strings.TrimPrefix(name, secretPrefix)); !login.TOTP {
+			for _, name := range v.Settings.KeysWithPrefix(SecretPrefix) {
+				if login, _ := v.Access.Login(strings.TrimPrefix(name, SecretPrefix)); !login.TOTP {
 					stored, _ := v.Settings.Get(name)
 					out = append(out, settings.Delete{Key: name, Version: stored.Version})
 				}

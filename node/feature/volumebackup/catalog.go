@@ -7,6 +7,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
+	corejob "github.com/blockhouse-san/blockhouse/node/core/job"
 	"github.com/blockhouse-san/blockhouse/node/feature/volumebackup/repo"
 )
 
@@ -18,13 +19,18 @@ const queryAttempts = 3
 func (b *Backups) query(ctx context.Context, name string, s step) (repo.Catalog, error) {
 	ctx, cancel := context.WithTimeout(ctx, httpapi.TimeoutOf(ctx))
 	defer cancel()
+	return b.longQuery(ctx, name, s, func() {})
+}
+
+// longQuery is like query without a time limit. It calls progressed whenever the step has advanced.
+func (b *Backups) longQuery(ctx context.Context, name string, s step, progressed func()) (repo.Catalog, error) {
 	r, err := b.unseal(ctx, name)
 	if err != nil {
 		return nil, err
 	}
 	nodes, firstErr := b.onlineNodes(ctx, r)
 	for i := 0; i < min(2*len(nodes), queryAttempts); i++ {
-		result, err := b.runStep(ctx, nodes[i%len(nodes)], "", r, s, nil)
+		result, err := b.runStep(ctx, nodes[i%len(nodes)], "", r, s, func(repo.Progress) { progressed() })
 		if err == nil {
 			return b.withKnownDamage(r.Name, result.Catalog)
 		}
@@ -55,7 +61,7 @@ func (b *Backups) named(ctx context.Context, name, id string) (*repo.Entry, erro
 	}
 	c, err := b.query(ctx, name, step{Kind: stepLookup, Backup: id})
 	if err == nil {
-		b.checkProtection(ctx, name, c, id)
+		b.checkProtection(ctx, name, c, func(other string) bool { return other == id })
 	}
 	if e := c.Find(id); e != nil || err != nil {
 		return e, err
@@ -85,11 +91,16 @@ func (b *Backups) jobOn(ctx context.Context, repository, id string, kind api.Tas
 }
 
 func (b *Backups) listBackups(ctx context.Context, _ api.Principal, req api.ByName) (api.List[api.Backup], error) {
-	c, err := b.query(ctx, req.Name, step{Kind: stepList})
+	ctx, cancel := context.WithTimeout(ctx, httpapi.TimeoutOf(ctx))
+	defer cancel()
+	c, err := b.listings.Do(ctx, b.Context, b.Host, corejob.Read[repo.Catalog]{Key: req.Name, Subject: "repository " + req.Name,
+		Run: func(ctx context.Context, progressed func()) (repo.Catalog, error) {
+			return b.longQuery(ctx, req.Name, step{Kind: stepList}, progressed)
+		}})
 	if err != nil {
 		return api.List[api.Backup]{}, err
 	}
-	b.checkProtection(ctx, req.Name, c, "")
+	b.checkProtection(ctx, req.Name, c, func(string) bool { return true })
 	items := make([]api.Backup, len(c))
 	for i := range c {
 		items[i] = document(req.Name, &c[i])

@@ -193,6 +193,12 @@ func (r *runner) writeStep(v *storage.Volume, snapshot *storage.Snapshot, useBas
 	s := step{Kind: stepWrite, Volume: j.Subject, Snapshot: j.Snapshot, MaxChain: j.Policy.FullEvery, Manifest: m}
 	if useBase {
 		s.Base = j.Base
+		// Only a survey of all manifests shows whether known damage has ended.
+		if known, _ := r.state(); known.keyed && !slices.ContainsFunc(known.Damaged, func(d *knownDamage) bool {
+			return d.Repository == j.Repository && repo.MayBelongTo(d.Backup, j.Subject)
+		}) {
+			s.Last = j.Base.Backup
+		}
 	}
 	return s
 }

@@ -25,9 +25,9 @@ func TestReplacedVolumeIsNotReported(t *testing.T) {
 		id := v.Config.UUID
 		b := backupsWith(t, map[string]*storage.Volume{id: v})
 		b.Storage().Volumes[id].Replaced = &storage.Replacement{Name: "kept"}
-		_, err := b.state()
+		s, err := b.state()
 		must(t, err)
-		b.cache.value.Series = []*series{{Repository: "r", Volume: id, Failure: "the volume is faulted"}}
+		s.Series = []*series{{Repository: "r", Volume: id, Failure: "the volume is faulted"}}
 		metrics := make(chan prometheus.Metric, 100)
 		Metrics(func() *Backups { return b }).Collect(metrics)
 		if problems := b.problems(status.View{Storage: b.Storage()}); (len(problems) > 0) != reported || (len(metrics) > 0) != reported {

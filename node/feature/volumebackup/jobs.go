@@ -40,13 +40,13 @@ func (s *state) admit(j *job) error {
 	sameSchedule := func(other *job) bool {
 		return other.Policy.Schedule == j.Policy.Schedule && other.Repository == j.Repository
 	}
-	switch unfinished := s.unfinished(); {
+	switch unfinished, limits := s.unfinished(), s.limits(); {
 	case s.job(j.ID) != nil:
-	case j.Policy.Schedule != "" && len(unfinished) >= maxShared && slices.ContainsFunc(unfinished, sameSchedule):
+	case j.Policy.Schedule != "" && len(unfinished) >= limits.shared && slices.ContainsFunc(unfinished, sameSchedule):
 		return api.Errorf(api.CodeConflict, "clusteradm backup job list", "the cluster has %d unfinished backup jobs", len(unfinished))
-	case len(unfinished) >= maxUnfinished:
+	case len(unfinished) >= limits.unfinished:
 		return api.Errorf(api.CodeRefused, "clusteradm backup job list",
-			"the cluster has reached its limit of %d unfinished backup jobs", maxUnfinished)
+			"the cluster has reached its limit of %d unfinished backup jobs", limits.unfinished)
 	}
 	return CheckRate(j.Limit)
 }

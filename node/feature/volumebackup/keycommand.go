@@ -98,7 +98,7 @@ func (b *Backups) serveWrap(q wrapRequest) (reply wrapReply, _ error) {
 	if err != nil {
 		return reply, failure(checkKeyCommand(b.Self().Node), "%v", err)
 	}
-	owner := repositoryPrefix + q.Repository
+	owner := RepositoryPrefix + q.Repository
 	i := slices.IndexFunc(keys, func(key seal.Key) bool { return q.Wrapped[key.ID()] != nil })
 	switch {
 	case q.Plain != nil && len(keys) > 0 && len(keys[0]) > 0:

@@ -38,7 +38,7 @@ func TestSavesAndWrappingWaitForUpgradeRun(t *testing.T) {
 		must(t, err)
 		value, err := json.Marshal(settings.Sealed{Public: public, Key: "k", Secret: []byte("s")})
 		must(t, err)
-		localnodetest.Must(t, h.Raft, settings.Set{Key: repositoryPrefix + r.Name, Value: string(value)})
+		localnodetest.Must(t, h.Raft, settings.Set{Key: RepositoryPrefix + r.Name, Value: string(value)})
 	}
 	b := New(feature.Deps{Base: h.Base()}, nil, nil)
 	expect := func(when, report string, saves bool, wantWrapped, wantAdvice string) {

@@ -56,7 +56,7 @@ func (s *state) protectionOf(x *series) (good, verified string) {
 		if !p.ReviewVerified {
 			verified = p.Verified
 		}
-	case !slices.ContainsFunc(s.Damaged, func(d knownDamage) bool { return x.mayHave(d.Repository, d.Backup) }):
+	case !slices.ContainsFunc(s.Damaged, func(d *knownDamage) bool { return x.mayHave(d.Repository, d.Backup) }):
 		good = x.Base.Backup // release 0.3.0 has recorded no more than that
 	}
 	for _, j := range s.Jobs {
@@ -86,10 +86,7 @@ func (s *state) inherit(j *job, incarnation uint64) {
 		s.protect(of, incarnation)
 		return s.seriesOf(of)
 	}
-	for _, old := range slices.Clone(s.Series) {
-		if old.Volume != j.Replace.Old {
-			continue
-		}
+	for _, old := range s.seriesWhere(func(x *series) bool { return x.Volume == j.Replace.Old }) {
 		x, all := heir(old.Repository), old.volumes()
 		x.Earlier = all[max(0, len(all)-maxEarlier):]
 		old.Waiting = nil // no retention follows for a replaced volume
@@ -110,34 +107,30 @@ func (s *state) inherit(j *job, incarnation uint64) {
 
 // reviewProtection requests a review of the series that a backup may belong to.
 func (s *state) reviewProtection(repository, backup string) {
-	for _, x := range s.Series {
-		if x.Protection != nil && x.mayHave(repository, backup) {
-			x.Protection.suspect()
-		}
+	for _, x := range s.seriesWhere(func(x *series) bool { return x.Protection != nil && x.mayHave(repository, backup) }) {
+		x.Protection.suspect()
 	}
 }
 
 // reviewRepository requests a review of all series in a repository.
 func (s *state) reviewRepository(repository string) {
-	for _, x := range s.Series {
-		if x.Protection != nil && x.Repository == repository {
-			x.Protection.suspect()
-		}
+	for _, x := range s.seriesWhere(func(x *series) bool { return x.Protection != nil && x.Repository == repository }) {
+		x.Protection.suspect()
 	}
 }
 
 // checkProtection requests a review if a backup that counts is missing or damaged in c. c is the catalog of the
-// backup with the ID only, or that of the whole repository if only is empty.
-func (b *Backups) checkProtection(ctx context.Context, repository string, c repo.Catalog, only string) {
+// backups for whose IDs covers returns true.
+func (b *Backups) checkProtection(ctx context.Context, repository string, c repo.Catalog, covers func(id string) bool) {
 	s, _ := b.state() // problems reports the error
 	var lost []string
 	for _, x := range s.Series {
-		if x.Repository != repository || x.Protection == nil {
+		if p := x.Protection; x.Repository != repository || p == nil || !covers(p.Good) && !covers(p.Verified) {
 			continue
 		}
 		good, verified := s.protectionOf(x)
 		for _, id := range []string{good, verified} {
-			if e := c.Find(id); id != "" && cmp.Or(only, id) == id && (e == nil || e.Incomplete || e.Damage != nil) {
+			if e := c.Find(id); id != "" && covers(id) && (e == nil || e.Incomplete || e.Damage != nil) {
 				lost = append(lost, id)
 			}
 		}
@@ -159,11 +152,10 @@ func (b *Backups) checkProtection(ctx context.Context, repository string, c repo
 // endRemoval updates the protection at the end of a job that has selected backups for removal. A
 // removal that has failed may have deleted any of them.
 func (s *state) endRemoval(j *job, complete bool) {
-	for _, x := range s.Series {
+	for _, x := range s.seriesWhere(func(x *series) bool {
+		return x.Protection != nil && slices.ContainsFunc(j.Remove, func(id string) bool { return x.mayHave(j.Repository, id) })
+	}) {
 		p := x.Protection
-		if p == nil || !slices.ContainsFunc(j.Remove, func(id string) bool { return x.mayHave(j.Repository, id) }) {
-			continue
-		}
 		p.Revision++
 		p.ReviewGood = p.ReviewGood || slices.Contains(j.Remove, p.Good)
 		if slices.Contains(j.Remove, p.Verified) {
@@ -190,9 +182,8 @@ func (r *runner) protectionChange(cause error) func(*state, *job) {
 		if exists && r.verified != "" {
 			s.seriesOf(j).Protection.recordVerified(r.verified)
 		}
-		for _, x := range s.Series {
-			inherited := x.Repository == j.Repository && slices.Contains(x.Earlier, j.Subject)
-			if p := x.Protection; inherited && p != nil && r.verified != "" && p.Good == r.verified {
+		for _, x := range s.seriesWhere(func(x *series) bool { return x.Repository == j.Repository && slices.Contains(x.Earlier, j.Subject) }) {
+			if p := x.Protection; p != nil && r.verified != "" && p.Good == r.verified {
 				p.recordVerified(r.verified)
 			}
 		}
@@ -288,10 +279,7 @@ func (r reviewer) suspectOutdated(ctx context.Context) error {
 		return err
 	}
 	return r.update(ctx, func(s *state) error {
-		for _, x := range s.Series {
-			if !x.outdated(incarnation) {
-				continue
-			}
+		for _, x := range s.seriesWhere(func(x *series) bool { return x.outdated(incarnation) }) {
 			if x.Protection == nil {
 				x.Protection = &protection{}
 			}

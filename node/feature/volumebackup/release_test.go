@@ -171,9 +171,9 @@ func TestStepKeepsTheFieldsOfTheRelease(t *testing.T) {
 // release 0.4.0.
 func TestNewFieldsOfAStepAreKnown(t *testing.T) {
 	want := []string{
-		"/start/ended_jobs", "/start/manifest/group", "/start/manifest/sequence", "/start/manifest/volume/identity",
-		"/start/manifest/volume/settings", "/start/reader", "/start/salvage", "/start/save_data",
-		"/start/store/proxy", "/start/store/session_token", "/start/store/virtual_hosted",
+		"/start/ended_jobs", "/start/last", "/start/manifest/group", "/start/manifest/sequence",
+		"/start/manifest/volume/identity", "/start/manifest/volume/settings", "/start/reader", "/start/related", "/start/salvage",
+		"/start/save_data", "/start/select", "/start/store/proxy", "/start/store/session_token", "/start/store/virtual_hosted",
 	}
 	_, released := populated[releasedPoll]()
 	_, current := populated[stepPoll]()

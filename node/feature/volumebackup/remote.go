@@ -59,14 +59,14 @@ func (b *Backups) runStep(ctx context.Context, node, jobID string, r *repository
 	observe func(repo.Progress)) (stepStatus, error) {
 	s.Store, s.Access = r.secrets.Store, r.secrets.Access
 	q := stepPoll{Job: jobID, Attempt: uuid.NewString(), Start: &s}
-	result, err := b.followStep(ctx, node, q, observe)
+	result, err := b.followStep(ctx, node, r, q, observe)
 	if err != nil {
 		// If this request is lost too, the node kills the step after abandonAfter.
 		cancelCtx, cancel := context.WithTimeout(b.Context, 4*pollTime)
 		defer cancel()
 		_, _ = b.pollStep(cancelCtx, node, stepPoll{Job: jobID, Attempt: q.Attempt, Cancel: true})
 		result.Error = api.AsError(err).Message
-		if errors.Is(ctx.Err(), context.DeadlineExceeded) {
+		if errors.Is(context.Cause(ctx), context.DeadlineExceeded) {
 			result.Error = "the location did not respond in time"
 		}
 	}
@@ -85,7 +85,8 @@ func (b *Backups) runStep(ctx context.Context, node, jobID string, r *repository
 		"repository %s on %s: %s", r.Name, node, result.Error))
 }
 
-func (b *Backups) followStep(ctx context.Context, node string, q stepPoll, observe func(repo.Progress)) (stepStatus, error) {
+func (b *Backups) followStep(ctx context.Context, node string, r *repository, q stepPoll,
+	observe func(repo.Progress)) (stepStatus, error) {
 	var last repo.Progress
 	for deadline := b.Clock.Now().Add(hangTime); ctx.Err() == nil; q.Start = nil {
 		latest, err := b.pollStep(ctx, node, q)
@@ -101,11 +102,20 @@ func (b *Backups) followStep(ctx context.Context, node string, q stepPoll, obser
 		if latest.Finished {
 			return latest, nil
 		}
+		if q.Job != "" && b.hasMoved(r.Name, r.Location) { // the old location may never respond
+			return stepStatus{}, errors.New("its location has changed")
+		}
 		if b.Clock.Now() > deadline {
 			return stepStatus{}, fmt.Errorf("the job has made no progress for %v", hangTime)
 		}
 	}
 	return stepStatus{}, ctx.Err()
+}
+
+// hasMoved reports whether a repository is no longer at a location.
+func (b *Backups) hasMoved(name, location string) bool {
+	r, err := b.repository(name)
+	return err == nil && r.Location != location
 }
 
 func (b *Backups) pollStep(ctx context.Context, node string, q stepPoll) (stepStatus, error) {

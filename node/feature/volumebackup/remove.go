@@ -165,10 +165,8 @@ func (r *runner) removeSelected(ctx context.Context) (out outcome, removed []str
 	}
 	return outcome{text, func(s *state) {
 		s.clearDamage(j.Repository, removed...)
-		for _, x := range s.Series {
-			if x.Repository == j.Repository && slices.Contains(removed, x.Base.Backup) {
-				x.Base = base{}
-			}
+		for _, x := range s.seriesWhere(func(x *series) bool { return x.Repository == j.Repository && slices.Contains(removed, x.Base.Backup) }) {
+			x.Base = base{}
 		}
 	}}, removed, nil
 }

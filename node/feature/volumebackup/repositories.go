@@ -23,8 +23,8 @@ import (
 )
 
 const (
-	// repositoryPrefix starts the key of a repository's setting. The repository's name follows.
-	repositoryPrefix = settings.SealedPrefix + "backup.repository."
+	// RepositoryPrefix starts the key of a repository's setting. The repository's name follows.
+	RepositoryPrefix = settings.SealedPrefix + "backup.repository."
 	maxRepositories  = 16
 	addHelp          = "clusteradm backup repository add --help"
 )
@@ -59,7 +59,7 @@ type secrets struct {
 
 func (b *Backups) repositories() (out []*repository) {
 	b.Cluster().Read(func(v machines.View) {
-		for _, key := range v.Settings.KeysWithPrefix(repositoryPrefix) {
+		for _, key := range v.Settings.KeysWithPrefix(RepositoryPrefix) {
 			value, _ := v.Settings.Get(key)
 			sealed, ok := v.Settings.GetSealed(key)
 			if r := (&repository{version: value.Version, sealed: sealed}); ok && json.Unmarshal(sealed.Public, &r.publicPart) == nil {
@@ -91,7 +91,7 @@ func (b *Backups) unseal(ctx context.Context, name string) (*repository, error) 
 
 func (b *Backups) openSecrets(ctx context.Context, r *repository) error {
 	var part sealedPart
-	if err := b.Keys.OpenSetting(ctx, repositoryPrefix+r.Name, r.sealed, &part); err != nil {
+	if err := b.Keys.OpenSetting(ctx, RepositoryPrefix+r.Name, r.sealed, &part); err != nil {
 		return err
 	}
 	r.secrets, r.wrapped = part.secrets, part.Wrapped
@@ -269,7 +269,7 @@ func (b *Backups) storeRepository(ctx context.Context, r *repository) error {
 	if len(r.wrapped) == 0 {
 		part.secrets = r.secrets
 	}
-	value, err := b.Keys.SealSetting(ctx, repositoryPrefix+r.Name, r.publicPart, part)
+	value, err := b.Keys.SealSetting(ctx, RepositoryPrefix+r.Name, r.publicPart, part)
 	if err != nil {
 		return err
 	}
@@ -278,7 +278,7 @@ func (b *Backups) storeRepository(ctx context.Context, r *repository) error {
 	if err := b.checkUnique(r); err != nil {
 		return err
 	}
-	_, err = b.Apply(ctx, settings.Set{Key: repositoryPrefix + r.Name, Value: value, Version: r.version})
+	_, err = b.Apply(ctx, settings.Set{Key: RepositoryPrefix + r.Name, Value: value, Version: r.version})
 	return err
 }
 
@@ -295,7 +295,7 @@ func (b *Backups) removeRepository(ctx context.Context, _ api.Principal, req api
 	if err := b.update(ctx, func(s *state) error { return s.forget(r.Name) }); err != nil {
 		return api.Done{}, err
 	}
-	res, err := b.Apply(ctx, settings.Delete{Key: repositoryPrefix + r.Name, Version: r.version})
+	res, err := b.Apply(ctx, settings.Delete{Key: RepositoryPrefix + r.Name, Version: r.version})
 	text := fmt.Sprintf("backup repository %s was removed; its backups stay in %s", r.Name, r.Location)
 	if err == nil {
 		b.Event("backup.repository-removed", text, map[string]any{"repository": r.Name})

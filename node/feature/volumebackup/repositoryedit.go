@@ -13,7 +13,7 @@ import (
 )
 
 // editRepository changes how the cluster reaches a repository. It stores the new settings only after every
-// online node has found the same repository with them.
+// online node has found the same repository with them. Unfinished jobs continue at the new location.
 func (b *Backups) editRepository(ctx context.Context, _ api.Principal, req api.Named[api.RepositoryEdit]) (api.Repository, error) {
 	old, err := b.unseal(ctx, req.Name)
 	if err != nil {
@@ -38,12 +38,6 @@ func (b *Backups) editRepository(ctx context.Context, _ api.Principal, req api.N
 	}
 	if err := b.wrapNew(ctx, r); err != nil {
 		return api.Repository{}, err
-	}
-	if r.Location != old.Location {
-		current, err := b.state()
-		if err := cmp.Or(err, current.checkUnused(r.Name)); err != nil {
-			return api.Repository{}, err
-		}
 	}
 	if err := b.storeRepository(ctx, r); err != nil {
 		return api.Repository{}, err

@@ -59,7 +59,7 @@ func backupsWith(t *testing.T, records map[string]*storage.Volume, jobs ...*job)
 		install()
 		text, err = json.Marshal(state{Jobs: jobs})
 		must(t, err)
-		v.Settings.Overwrite(stored.Name, string(text))
+		v.Settings.Overwrite(head.Name, string(text))
 	})
 	return New(feature.Deps{Base: localnode.Base{Host: localLeader{cluster: cluster}, Config: config.Default(),
 		Clock: env.Real{}, Log: zap.NewNop()}, Life: func() uint64 { return 0 }}, nil, nil)

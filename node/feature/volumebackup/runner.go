@@ -41,6 +41,7 @@ type runner struct {
 	result     outcome         // of the last attempt
 	whyFull    string          // is the result of checkTracking; a new leader does not know it
 	verified   string          // is the backup whose whole chain the job has read
+	location   string          // is where the repository was in the last step
 	removal    removalProgress
 }
 
@@ -127,6 +128,7 @@ func (r *runner) step(ctx context.Context, s step, preferred ...string) (stepSta
 	if err != nil {
 		return stepStatus{}, err
 	}
+	r.location = where.Location
 	// Each failed attempt selects another node.
 	first := max(0, slices.IndexFunc(nodes, func(node string) bool { return slices.Contains(preferred, node) }))
 	node := nodes[(first+r.run.Status().Failures)%len(nodes)]
@@ -201,6 +203,9 @@ func (r *runner) Finish(ctx context.Context, cause error) error {
 		s.finish(j, r.Clock.Wall().UTC(), r.result, cause)
 		s.trackAbandoned(j)
 		s.trackInterrupted(j, r.removal.interrupted)
+		if r.location != "" && r.hasMoved(j.Repository, r.location) { // the new location may not have the job's result
+			s.reviewRepository(j.Repository)
+		}
 	})
 	if err == nil {
 		j := r.current.BackupJob

@@ -2,9 +2,15 @@ package volumebackup
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
+	"maps"
+	"slices"
+	"strings"
 
+	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/internal/objectstore"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/settings"
 	"github.com/blockhouse-san/blockhouse/node/feature/volumebackup/repo"
 )
 
@@ -28,7 +34,31 @@ func (b *Backups) requireExisting(ctx context.Context, r *repository) error {
 	return err
 }
 
-// Catalog returns all backups in a repository, with the damage that this cluster knows of.
-func (b *Backups) Catalog(ctx context.Context, repository string) (repo.Catalog, error) {
-	return b.query(ctx, repository, step{Kind: stepList})
+// Catalog returns at least the selected backups of a repository, with the damage that this cluster knows of. It has
+// no time limit, and calls progressed whenever it has advanced.
+func (b *Backups) Catalog(ctx context.Context, repository string, selected repo.Selection, progressed func()) (repo.Catalog, error) {
+	s, err := b.state()
+	if err != nil {
+		return nil, err
+	}
+	list := step{Kind: stepList}
+	if s.keyed {
+		selected.Complete = slices.AppendSeq(slices.Clone(selected.Complete), maps.Keys(s.damageIn(repository)))
+		list.Select = &selected
+	}
+	return b.longQuery(ctx, repository, list, progressed)
+}
+
+// RepositoriesIn returns the repositories in the settings of a cluster, by name.
+func RepositoriesIn(s *settings.State) map[string]api.Repository {
+	out := map[string]api.Repository{}
+	for key, v := range s.Values {
+		var sealed settings.Sealed
+		var r publicPart
+		if strings.HasPrefix(key, RepositoryPrefix) && json.Unmarshal([]byte(v.Value), &sealed) == nil &&
+			json.Unmarshal(sealed.Public, &r) == nil {
+			out[r.Name] = r.Repository
+		}
+	}
+	return out
 }

@@ -22,20 +22,20 @@ const sourcesTimeout = 15 * time.Second
 func (b *Backups) SourcesOf(ctx context.Context, name string) (out []api.RecoverySource, warning string) {
 	ctx, cancel := context.WithTimeout(ctx, sourcesTimeout)
 	defer cancel()
-	repositories := b.repositories()
+	s, repositories := b.Storage(), b.repositories()
+	v := s.VolumeByName(name)
+	list := b.listStepFor(v)
 	catalogs, warnings := make([]repo.Catalog, len(repositories)), make([]string, len(repositories))
 	var wg sync.WaitGroup
 	for i, r := range repositories {
 		wg.Go(func() {
 			var err error
-			if catalogs[i], err = b.Catalog(ctx, r.Name); err != nil {
+			if catalogs[i], err = b.query(ctx, r.Name, list); err != nil {
 				warnings[i] = "repository " + r.Name + " cannot be read: " + httpapi.Error(err).Message
 			}
 		})
 	}
 	wg.Wait()
-	s := b.Storage()
-	v := s.VolumeByName(name)
 	for i, catalog := range catalogs {
 		for _, e := range catalog {
 			if e.Incomplete || v == nil && e.Volume.Name != name || v != nil && !isBackupOf(s, e.Volume, v) {
@@ -51,12 +51,32 @@ func (b *Backups) SourcesOf(ctx context.Context, name string) (out []api.Recover
 	return out, advice.JoinWarnings(warnings...)
 }
 
+// listStepFor returns a step that lists the candidates for isBackupOf. If v is nil, the step lists all backups.
+func (b *Backups) listStepFor(v *storage.Volume) step {
+	s, _ := b.state() // the query reports the error
+	if v == nil || !s.keyed {
+		return step{Kind: stepList}
+	}
+	volumes := []string{v.Config.UUID, v.IdentityUUID(), v.RestoredFrom}
+	for id, kept := range b.Storage().Volumes {
+		if kept.Replaced != nil && kept.Replaced.By == v.Config.UUID {
+			volumes = append(volumes, id)
+		}
+	}
+	for _, x := range s.Series {
+		if x.Volume == v.Config.UUID {
+			volumes = append(volumes, x.Earlier...)
+		}
+	}
+	return step{Kind: stepList, Related: &repo.Relation{Volumes: volumes, Name: v.Name}}
+}
+
 // leastSpace returns the least space that a replica needs for the data of the backup e. A backup is never much larger
 // than its data. With wholeChain, the result assumes that no later backup has discarded most of an earlier one's data.
 func (b *Backups) leastSpace(ctx context.Context, repository string, e *repo.Entry, wholeChain bool) int64 {
 	stored, size := e.Stored, e.Volume.Size
 	if wholeChain && e.Parent != "" {
-		catalog, _ := b.Catalog(ctx, repository) // the job reports an error
+		catalog, _ := b.query(ctx, repository, step{Kind: stepLookup, Backup: e.ID}) // the job reports an error
 		for range repo.MaxChain {
 			if e = catalog.Find(e.Parent); e == nil {
 				break

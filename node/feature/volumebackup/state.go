@@ -1,48 +1,58 @@
 package volumebackup
 
 import (
-	"context"
 	"slices"
-	"sync"
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/internal/advice"
-	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
-	"github.com/blockhouse-san/blockhouse/node/core/setting"
 	"github.com/blockhouse-san/blockhouse/node/feature/volumebackup/repo"
 )
 
 const (
-	// maxUnfinished and maxFinished bound the setting, which every change writes to the Raft log.
-	maxUnfinished = 64
-	maxFinished   = 40
-	// maxShared is the number of unfinished jobs from which a schedule may have only one. The 32 possible
-	// schedules then leave room for each other, and for a restore.
-	maxShared = 16
 	// maxAbandoned bounds series.Abandoned.
 	maxAbandoned = 4
 	// maxSelected bounds series.Selected.
 	maxSelected = 256
-	// commitTime limits one change of the cluster state.
-	commitTime = 30 * time.Second
 )
 
-var stored = setting.Key[state]{Name: "backup.state"}
+// jobLimits bounds the jobs.
+type jobLimits struct {
+	unfinished, finished int
+	// shared is the number of unfinished jobs from which a schedule may have only one. All possible schedules
+	// then leave room for each other, and for a restore.
+	shared int
+}
+
+func (s *state) limits() jobLimits {
+	if !s.keyed { // every change writes all jobs to the Raft log
+		return jobLimits{unfinished: 64, finished: 40, shared: 16}
+	}
+	return jobLimits{unfinished: 2000, finished: 200, shared: 500}
+}
 
 // state is all that the cluster knows about backups. A restore needs none of it.
 type state struct {
-	Jobs    []*job        `json:"jobs,omitempty"` // in the order of their requests
-	Series  []*series     `json:"series,omitempty"`
-	Damaged []knownDamage `json:"damaged,omitempty"`
+	Jobs    []*job         `json:"jobs,omitempty"` // in the order of their requests
+	Series  []*series      `json:"series,omitempty"`
+	Damaged []*knownDamage `json:"damaged,omitempty"`
 	// DamagedHeaders describes the headers that could not be repaired, by the name of the repository.
 	DamagedHeaders map[string]string `json:"damaged_headers,omitempty"`
+	// Revision is a random text that changes with every item that has a key of its own.
+	Revision string `json:"revision,omitempty"`
+
+	// keyed is set if the cluster format lets the items have keys of their own.
+	keyed bool
+	// owned has the items that an update may modify. It is nil outside of an update.
+	owned map[any]bool
 }
 
 // job is a job in the cluster state. Its progress is stored only when it ends.
 type job struct {
 	api.BackupJob
+	// Order sorts the jobs that have keys of their own by their requests.
+	Order uint64 `json:"order,omitempty"`
 	// Subject is the UUID of the volume whose backups the job uses, or empty if that is unknown.
 	Subject  string `json:"subject,omitempty"`
 	Limit    int64  `json:"limit,omitempty"` // bytes per second
@@ -128,10 +138,8 @@ type knownDamage struct {
 }
 
 func (s *state) job(id string) *job {
-	for _, j := range s.Jobs {
-		if j.ID == id {
-			return j
-		}
+	if i := slices.IndexFunc(s.Jobs, func(j *job) bool { return j.ID == id }); i >= 0 {
+		return own(s, &s.Jobs[i])
 	}
 	return nil
 }
@@ -142,12 +150,20 @@ func (s *state) unfinished() []*job {
 
 // findSeries returns the series of a volume in a repository, or nil.
 func (s *state) findSeries(repository, volume string) *series {
-	for _, x := range s.Series {
-		if x.Repository == repository && x.Volume == volume {
-			return x
-		}
+	if i := slices.IndexFunc(s.Series, func(x *series) bool { return x.Volume == volume && x.Repository == repository }); i >= 0 {
+		return own(s, &s.Series[i])
 	}
 	return nil
+}
+
+// seriesWhere returns the series that match.
+func (s *state) seriesWhere(match func(*series) bool) (out []*series) {
+	for i, x := range s.Series {
+		if match(x) {
+			out = append(out, own(s, &s.Series[i]))
+		}
+	}
+	return out
 }
 
 // seriesOf returns the series of a job's volume, which it adds if necessary.
@@ -156,7 +172,7 @@ func (s *state) seriesOf(j *job) *series {
 		return x
 	}
 	s.Series = append(s.Series, &series{Repository: j.Repository, Volume: j.Subject})
-	return s.Series[len(s.Series)-1]
+	return own(s, &s.Series[len(s.Series)-1])
 }
 
 // damageIn returns the known damage of a repository, by the ID of the backup.
@@ -164,7 +180,7 @@ func (s *state) damageIn(repository string) map[string]*repo.Damage {
 	out := map[string]*repo.Damage{}
 	for _, d := range s.Damaged {
 		if d.Repository == repository {
-			out[d.Backup] = &d.Damage
+			out[d.Backup] = new(d.Damage)
 		}
 	}
 	return out
@@ -178,7 +194,7 @@ func (s *state) recordDamage(repository string, d *repo.Damage) {
 	}
 	if known := s.damageIn(repository)[d.Backup]; known == nil || known.IsAbsentManifest() || !d.IsAbsentManifest() {
 		s.clearDamage(repository, d.Backup)
-		s.Damaged = append(s.Damaged, knownDamage{repository, *d})
+		s.Damaged = append(s.Damaged, &knownDamage{repository, *d})
 	}
 	s.reviewProtection(repository, d.Backup)
 }
@@ -189,7 +205,7 @@ func (s *state) clearDamage(repository string, ids ...string) {
 			s.reviewProtection(repository, d.Backup) // the dependents of the backup may be good again
 		}
 	}
-	s.Damaged = slices.DeleteFunc(s.Damaged, func(d knownDamage) bool {
+	s.Damaged = slices.DeleteFunc(s.Damaged, func(d *knownDamage) bool {
 		return d.Repository == repository && slices.Contains(ids, d.Backup)
 	})
 }
@@ -199,58 +215,23 @@ func (s *state) clearDamage(repository string, ids ...string) {
 func (s *state) trim() {
 	ended := slices.DeleteFunc(slices.Clone(s.Jobs), func(j *job) bool { return !j.State.Finished() })
 	slices.SortStableFunc(ended, func(a, b *job) int { return a.Ended.Compare(b.Ended) })
-	ended = slices.DeleteFunc(ended[:max(0, len(ended)-maxFinished)], func(j *job) bool { return s.job(CleanupID(j.ID)) != nil })
-	s.Jobs = slices.DeleteFunc(s.Jobs, func(j *job) bool { return slices.Contains(ended, j) })
+	dropped := map[string]bool{}
+	for _, j := range ended[:max(0, len(ended)-s.limits().finished)] {
+		dropped[j.ID] = s.job(CleanupID(j.ID)) == nil
+	}
+	s.Jobs = slices.DeleteFunc(s.Jobs, func(j *job) bool { return dropped[j.ID] })
 }
 
-// checkUnused returns an error if a job uses a repository.
-func (s *state) checkUnused(repository string) error {
+// forget drops what is known about a repository, unless a job still uses it.
+func (s *state) forget(repository string) error {
 	for _, j := range s.unfinished() {
 		if j.Repository == repository {
 			return api.Errorf(api.CodeConflict, "wait for the job, or run "+advice.Run("backup job stop %s", j.ID),
 				"backup repository %s is in use by job %s", repository, j.ID)
 		}
 	}
-	return nil
-}
-
-// forget drops what is known about a repository, unless a job still uses it.
-func (s *state) forget(repository string) error {
-	if err := s.checkUnused(repository); err != nil {
-		return err
-	}
 	s.Series = slices.DeleteFunc(s.Series, func(x *series) bool { return x.Repository == repository })
-	s.Damaged = slices.DeleteFunc(s.Damaged, func(d knownDamage) bool { return d.Repository == repository })
+	s.Damaged = slices.DeleteFunc(s.Damaged, func(d *knownDamage) bool { return d.Repository == repository })
 	delete(s.DamagedHeaders, repository)
 	return nil
-}
-
-// stateCache spares the periodic tasks from decoding a state that has not changed.
-type stateCache struct {
-	mu    sync.Mutex
-	text  string
-	value state
-	err   error
-}
-
-// state returns the local state, which must not be modified. It is empty if there is an error.
-func (b *Backups) state() (*state, error) {
-	c := &b.cache
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	b.Cluster().Read(func(v machines.View) {
-		if current, _ := v.Settings.Get(stored.Name); current.Value != c.text {
-			c.text = current.Value
-			c.value, c.err = stored.In(v)
-		}
-	})
-	return new(c.value), c.err
-}
-
-// update commits the changes that change makes. It may call change more than once.
-func (b *Backups) update(ctx context.Context, change func(*state) error) error {
-	ctx, cancel := context.WithTimeout(ctx, commitTime)
-	defer cancel()
-	_, err := stored.Update(ctx, b.Host, change)
-	return err
 }

@@ -75,22 +75,25 @@ func TestBackupThatIsBeingReadIsNotRemoved(t *testing.T) {
 
 // No job ends, as if all repositories were unreachable.
 func TestSchedulesLeaveRoomForEachOtherAndARestore(t *testing.T) {
-	var s state
-	for schedule := range 32 {
-		for volume := range 8 {
-			j := jobOf(api.TaskBackup, "r", "v")
-			j.Policy.Schedule = fmt.Sprint("s", schedule)
-			if err := s.admit(j); err == nil {
+	for schedules, s := range map[int]*state{32: {}, 1000: {keyed: true}} {
+		for schedule := range schedules {
+			for volume := range 8 {
+				j := jobOf(api.TaskBackup, "r", "v")
+				j.Policy.Schedule = fmt.Sprint("s", schedule)
+				err := s.admit(j)
+				if err != nil && (volume == 0 || corejob.IsRefusal(err)) {
+					t.Fatalf("volume %d of schedule %d: %v", volume, schedule, err)
+				} else if err != nil {
+					break
+				}
 				s.Jobs = append(s.Jobs, j)
-			} else if volume == 0 || corejob.IsRefusal(err) {
-				t.Fatalf("volume %d of schedule %d: %v", volume, schedule, err)
 			}
 		}
+		if len(s.Jobs) > s.limits().unfinished-16 {
+			t.Errorf("the schedules have started %d jobs", len(s.Jobs))
+		}
+		must(t, s.admit(jobOf(api.TaskBackupRestore, "r", "v")))
 	}
-	if len(s.Jobs) > maxUnfinished-16 {
-		t.Errorf("the schedules have started %d jobs", len(s.Jobs))
-	}
-	must(t, s.admit(jobOf(api.TaskBackupRestore, "r", "v")))
 }
 
 // A new leader would repeat the backup if it did not find the job.
@@ -99,7 +102,7 @@ func TestBackupIsKeptAsLongAsItsCleanup(t *testing.T) {
 	backup.Policy = Policy{Schedule: "s", Keep: 1}
 	s, now := state{Jobs: []*job{backup}}, time.Now()
 	finishOthers := func() {
-		for range 2 * maxFinished {
+		for range 2 * s.limits().finished {
 			now = now.Add(time.Second)
 			s.Jobs = append(s.Jobs, jobOf(api.TaskBackupVerify, "r", "w"))
 			s.finish(s.Jobs[len(s.Jobs)-1], now, outcome{}, nil)
@@ -112,7 +115,7 @@ func TestBackupIsKeptAsLongAsItsCleanup(t *testing.T) {
 	}
 	s.finish(s.job(CleanupID(backup.ID)), now, outcome{}, nil)
 	finishOthers()
-	if len(s.Jobs) > maxFinished+1 {
+	if len(s.Jobs) > s.limits().finished+1 {
 		t.Errorf("%d jobs are kept", len(s.Jobs))
 	}
 }

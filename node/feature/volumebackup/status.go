@@ -72,7 +72,7 @@ func (b *Backups) problems(p status.View) (out []api.Problem) {
 		}
 	}
 	for _, d := range s.Damaged {
-		out = append(out, damageProblem(d))
+		out = append(out, damageProblem(*d))
 	}
 	out = append(out, s.headerProblems()...)
 	for _, j := range s.unfinished() {

@@ -55,6 +55,12 @@ type step struct {
 	Base     base          `json:"base,omitzero"`
 	MaxChain int           `json:"max_chain,omitempty"`
 
+	// The following three fields need clusterformat.KeyedRecords. They are the arguments of the methods Recent,
+	// Related and Survey of repo.Repository.
+	Select  *repo.Selection `json:"select,omitempty"`
+	Related *repo.Relation        `json:"related,omitempty"`
+	Last    string          `json:"last,omitempty"`
+
 	markers
 	// Salvage lets a restore continue past damage.
 	Salvage *repo.Salvage `json:"salvage,omitempty"`
@@ -188,7 +194,7 @@ func (x *execution) use(ctx context.Context, t *repo.Transfer) (err error) {
 	case stepWriteSave, stepListSaves, stepReadSave, stepExpireSaves:
 		err = x.useSaves(ctx, t.Repository)
 	case stepList:
-		x.result.Catalog, err = t.List(ctx, x.Backup)
+		x.result.Catalog, err = x.list(ctx, t)
 	case stepLookup:
 		x.result.Catalog, err = t.Lookup(ctx, x.Backup)
 	case stepWrite:
@@ -205,13 +211,26 @@ func (x *execution) use(ctx context.Context, t *repo.Transfer) (err error) {
 	return err
 }
 
+func (x *execution) list(ctx context.Context, t *repo.Transfer) (repo.Catalog, error) {
+	if x.Backup == "" { // a job lists only one volume, and its progress is in bytes
+		t.ReportReads()
+	}
+	switch {
+	case x.Select != nil:
+		return t.Recent(ctx, *x.Select)
+	case x.Related != nil:
+		return t.Related(ctx, *x.Related)
+	}
+	return t.List(ctx, x.Backup)
+}
+
 func (x *execution) write(ctx context.Context, t *repo.Transfer) (repo.Written, error) {
 	source, err := x.worker.Open(ctx, x.Volume, x.Snapshot)
 	if err != nil {
 		return repo.Written{}, fmt.Errorf("open the snapshot: %w", err)
 	}
 	defer source.Close()
-	x.Manifest.Sequence, x.result.Unreadable, err = t.Survey(ctx, x.Manifest)
+	x.Manifest.Sequence, x.result.Unreadable, err = t.Survey(ctx, x.Manifest, x.Last)
 	if err != nil {
 		return repo.Written{}, err
 	}

@@ -139,21 +139,24 @@ func (r *runner) checkTracking(ctx context.Context, snapshot uint64) (string, er
 // noteDoubts stores the doubts that the replicas report about the bases and about the running backups.
 // It reports whether there is a new doubt, and changes s only if store is set.
 func (s *state) noteDoubts(p *status.VerificationInput, store bool) (found bool) {
-	note := func(t *tracking, volume string, snapshot uint64) {
+	doubt := func(t *tracking, volume string, snapshot uint64) (why string) {
 		if v := p.Storage.Volumes[volume]; v != nil && snapshot != 0 && t.Doubt == "" {
-			why := t.doubt(p, v, snapshot)
-			found = found || why != ""
-			if store {
-				t.Doubt = why
-			}
+			why = t.doubt(p, v, snapshot)
+		}
+		found = found || why != ""
+		return why
+	}
+	for i, x := range s.Series {
+		if why := doubt(&x.Tracking, x.Volume, x.Base.Snapshot); why != "" && store {
+			own(s, &s.Series[i]).Tracking.Doubt = why
 		}
 	}
-	for _, x := range s.Series {
-		note(&x.Tracking, x.Volume, x.Base.Snapshot)
-	}
 	for _, j := range s.unfinished() {
-		if j.Kind == api.TaskBackup && j.Backup != "" {
-			note(&j.Tracking, j.Subject, j.Snapshot)
+		if j.Kind != api.TaskBackup || j.Backup == "" {
+			continue
+		}
+		if why := doubt(&j.Tracking, j.Subject, j.Snapshot); why != "" && store {
+			s.job(j.ID).Tracking.Doubt = why
 		}
 	}
 	return found

@@ -18,6 +18,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/core/leader"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
 	"github.com/blockhouse-san/blockhouse/node/feature"
+	"github.com/blockhouse-san/blockhouse/node/feature/volumebackup/repo"
 	"github.com/blockhouse-san/blockhouse/node/feature/volumes"
 )
 
@@ -37,7 +38,8 @@ type Backups struct {
 	editor    *volumes.Editor
 	jobs      *corejob.Runner
 	processes processes
-	cache     stateCache
+	store     store
+	listings  corejob.Reads[repo.Catalog]
 
 	keyCommand *keyCommand
 

@@ -49,34 +49,59 @@ func listIDs(ctx context.Context, store objectstore.Store, dir string) (ids []st
 	return ids, nil
 }
 
+// listing holds the sorted IDs of the backups in a repository.
+type listing struct {
+	ids       []string
+	manifests []string // those of ids whose manifests are listed
+}
+
+// listing finds each backup through two listings, so that one faulty listing cannot hide it.
+func (r *Repository) listing(ctx context.Context) (l listing, err error) {
+	if l.manifests, err = listIDs(ctx, r.store, manifestDir); err != nil {
+		return l, err
+	}
+	slices.Sort(l.manifests)
+	r.noteRead()
+	l.ids, err = listIDs(ctx, r.store, dataDir)
+	l.ids = slices.Compact(slices.Sorted(slices.Values(append(l.ids, l.manifests...))))
+	return l, err
+}
+
+func (l listing) hasManifest(id string) bool {
+	_, found := slices.BinarySearch(l.manifests, id)
+	return found
+}
+
+// where returns the IDs that match.
+func (l listing) where(match func(id string) bool) []string {
+	return slices.DeleteFunc(slices.Clone(l.ids), func(id string) bool { return !match(id) })
+}
+
 // List returns all backups. It reads the manifests, but no parts. If sibling is the ID of a backup,
 // List saves time by leaving out most backups of other volumes.
 func (r *Repository) List(ctx context.Context, sibling string) (Catalog, error) {
-	return r.list(ctx, sibling, r.entry)
+	l, err := r.listing(ctx)
+	if err != nil {
+		return nil, err
+	}
+	c, err := r.readEntries(ctx, l, l.where(func(id string) bool { return sibling == "" || volumeTag(id) == volumeTag(sibling) }), r.entry)
+	return c.ordered(), err
 }
 
-// list finds each backup through two listings, so that one faulty listing cannot hide it.
-func (r *Repository) list(ctx context.Context, sibling string, read func(context.Context, string) (Entry, error)) (Catalog, error) {
-	manifests, err := listIDs(ctx, r.store, manifestDir)
-	if err != nil {
-		return nil, err
-	}
-	ids, err := listIDs(ctx, r.store, dataDir)
-	if err != nil {
-		return nil, err
-	}
-	ids = slices.Compact(slices.Sorted(slices.Values(append(ids, manifests...))))
-	if sibling != "" {
-		ids = slices.DeleteFunc(ids, func(id string) bool { return volumeTag(id) != volumeTag(sibling) })
-	}
+// readEntries returns the entries of those of some listed backups that have an object.
+func (r *Repository) readEntries(ctx context.Context, l listing, ids []string,
+	read func(context.Context, string) (Entry, error)) (Catalog, error) {
 	c := make(Catalog, len(ids))
 	group, groupCtx := errgroup.WithContext(ctx)
 	group.SetLimit(parallelManifests)
 	for i, id := range ids {
 		group.Go(func() (err error) {
 			c[i], err = read(groupCtx, id)
-			if err == nil && (c[i].ID == "" || c[i].Incomplete) && slices.Contains(manifests, id) {
+			if err == nil && (c[i].ID == "" || c[i].Incomplete) && l.hasManifest(id) {
 				c[i], err = r.recheck(groupCtx, id, read)
+			}
+			if err == nil {
+				r.noteRead()
 			}
 			return err
 		})
@@ -84,10 +109,25 @@ func (r *Repository) list(ctx context.Context, sibling string, read func(context
 	if err := group.Wait(); err != nil {
 		return nil, err
 	}
-	c = slices.DeleteFunc(c, func(e Entry) bool { return e.ID == "" })
-	slices.SortStableFunc(c, func(a, b Entry) int { return a.Time.Compare(b.Time) })
+	return slices.DeleteFunc(c, func(e Entry) bool { return e.ID == "" }), nil
+}
+
+// ordered sorts entries that include their parents, marks the dependents of damaged backups, and returns c.
+func (c Catalog) ordered() Catalog {
+	slices.SortFunc(c, func(a, b Entry) int { return cmp.Or(a.Time.Compare(b.Time), strings.Compare(a.ID, b.ID)) })
 	c.MarkDamaged(nil)
-	return c, nil
+	return c
+}
+
+// ReportReads makes the progress of t count the manifests and listings that are read, instead of bytes.
+func (t *Transfer) ReportReads() {
+	t.onRead = func() { t.update(func(p *Progress) { p.Done++ }) }
+}
+
+func (r *Repository) noteRead() {
+	if r.onRead != nil {
+		r.onRead()
+	}
 }
 
 // recheck returns the entry of a backup whose manifest was listed, but not found. The manifest counts as
@@ -139,7 +179,14 @@ func (r *Repository) entry(ctx context.Context, id string) (Entry, error) {
 }
 
 // Find returns the entry of a backup, or nil.
-func (c Catalog) Find(id string) *Entry { return c.index()[id] }
+func (c Catalog) Find(id string) *Entry {
+	for i := range c {
+		if c[i].ID == id {
+			return &c[i]
+		}
+	}
+	return nil
+}
 
 type index map[string]*Entry
 

@@ -3,6 +3,7 @@ package repo
 import (
 	"context"
 	"crypto/sha256"
+	"encoding/hex"
 	"errors"
 	"fmt"
 	"regexp"
@@ -80,12 +81,12 @@ func (v Volume) AllSettings() (s storage.Settings) {
 	return s
 }
 
-var idPattern = regexp.MustCompile(`^[0-9]{8}-[0-9]{6}-([0-9a-f]{4})[0-9a-f]{8}$`)
+var idPattern = regexp.MustCompile(`^[0-9]{8}-[0-9]{6}-[0-9a-f]{12}$`)
 
 // NewID returns a unique ID for a backup of the volume with the given UUID. An ID must only ever be
 // used for one snapshot and parent.
 func NewID(t time.Time, volume string) string {
-	return fmt.Sprintf("%s-%.2x%.8s", t.UTC().Format("20060102-150405"), sha256.Sum256([]byte(volume)), uuid.NewString())
+	return fmt.Sprintf("%s-%s%.8s", t.UTC().Format("20060102-150405"), tagOf(volume), uuid.NewString())
 }
 
 // TimeOf returns the time of a backup's snapshot in whole seconds, or the zero value for an invalid ID.
@@ -96,11 +97,20 @@ func TimeOf(id string) time.Time {
 }
 
 // volumeTag returns the digits that the IDs of all backups of a volume share.
-func volumeTag(id string) string { return idPattern.ReplaceAllString(id, "$1") }
+func volumeTag(id string) string {
+	const start = len("20060102-150405-")
+	return id[min(len(id), start):min(len(id), start+4)]
+}
+
+// tagOf returns the volumeTag of the backups of the volume with the given UUID.
+func tagOf(volume string) string {
+	sum := sha256.Sum256([]byte(volume))
+	return hex.EncodeToString(sum[:2])
+}
 
 // MayBelongTo reports whether the backup with the given ID may be of the volume with the given UUID.
 func MayBelongTo(id, volume string) bool {
-	return CheckID(id) != nil || volumeTag(id) == fmt.Sprintf("%.2x", sha256.Sum256([]byte(volume)))
+	return volumeTag(id) == tagOf(volume) || CheckID(id) != nil
 }
 
 // CheckID returns an error unless id has the form of a backup's ID.

@@ -65,6 +65,7 @@ type Repository struct {
 	key   seal.Key
 	// renewEvery replaces markerRenewal in tests.
 	renewEvery time.Duration
+	onRead     func() // is set by Transfer.ReportReads
 }
 
 // Init unlocks the repository in a store, or creates one if the store has none. A new repository is

@@ -42,9 +42,23 @@ func (e *Entry) ManifestDamage() *Damage {
 // the sequence number for m, and the backups whose manifests are missing or damaged. The number is 0 if
 // neither m nor another backup has one.
 //
+// If last is the ID of the backup that was written last, and its manifest is intact, Survey reads only that
+// manifest and the newest ones. It then finds all missing manifests, but not the damage of the others.
+//
 // A manifest that the store fails to return does not prevent the backup, and is taken to be the newest.
-func (r *Repository) Survey(ctx context.Context, m Manifest) (sequence uint64, unreadable Catalog, err error) {
-	c, err := r.list(ctx, m.ID, func(ctx context.Context, id string) (Entry, error) {
+func (r *Repository) Survey(ctx context.Context, m Manifest, last string) (sequence uint64, unreadable Catalog, err error) {
+	l, err := r.listing(ctx)
+	if err != nil {
+		return 0, nil, err
+	}
+	ids := l.where(func(id string) bool { return volumeTag(id) == volumeTag(m.ID) })
+	if older := len(ids) - unorderedWindow; last != "" && older > 0 {
+		if known, err := r.Manifest(ctx, last); err == nil && known.Sequence > 0 {
+			from := ids[older]
+			ids = slices.DeleteFunc(ids, func(id string) bool { return id < from && id != last && l.hasManifest(id) })
+		}
+	}
+	c, err := r.readEntries(ctx, l, ids, func(ctx context.Context, id string) (Entry, error) {
 		for range 2 {
 			if e, err := r.entry(ctx, id); err == nil {
 				return e, nil

@@ -99,7 +99,7 @@ func TestSequenceContinuesFromTheRepository(t *testing.T) {
 		t.Helper()
 		m := f.next()
 		m.Sequence = first
-		sequence, unreadable, err := r.Survey(t.Context(), m)
+		sequence, unreadable, err := r.Survey(t.Context(), m, "")
 		if err != nil || sequence != want {
 			t.Fatalf("the sequence is %d, want %d: %v", sequence, want, err)
 		}

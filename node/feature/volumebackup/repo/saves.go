@@ -14,6 +14,8 @@ import (
 	"strconv"
 	"time"
 
+	"golang.org/x/sync/errgroup"
+
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/internal/objectstore"
 	"github.com/blockhouse-san/blockhouse/internal/seal"
@@ -76,17 +78,25 @@ func (r *Repository) Saves(ctx context.Context) (saves []Save, _ error) {
 		return nil, fmt.Errorf("list %s: %w", saveDir, err)
 	}
 	for _, e := range entries {
-		s, err := parseSaveID(e.Name)
-		if err != nil {
-			continue
+		if s, err := parseSaveID(e.Name); err == nil {
+			saves = append(saves, s)
 		}
-		name := saveDir + "/" + s.ID
-		if err := r.getJSON(ctx, name, name, &s); isCorrupt(err) || errors.Is(err, objectstore.ErrNotFound) {
-			s.Damage = err.Error()
-		} else if err != nil {
-			return nil, fmt.Errorf("read %s: %w", name, err)
-		}
-		saves = append(saves, s)
+	}
+	group, ctx := errgroup.WithContext(ctx)
+	group.SetLimit(parallelManifests)
+	for i := range saves {
+		group.Go(func() error {
+			s, name := &saves[i], saveDir+"/"+saves[i].ID
+			if err := r.getJSON(ctx, name, name, s); isCorrupt(err) || errors.Is(err, objectstore.ErrNotFound) {
+				s.Damage = err.Error()
+			} else if err != nil {
+				return fmt.Errorf("read %s: %w", name, err)
+			}
+			return nil
+		})
+	}
+	if err := group.Wait(); err != nil {
+		return nil, err
 	}
 	slices.SortFunc(saves, func(a, b Save) int {
 		return cmp.Or(cmp.Compare(a.Cluster, b.Cluster), cmp.Compare(a.Sequence, b.Sequence), a.Time.Compare(b.Time))
@@ -130,7 +140,7 @@ func (r *Repository) WriteSave(ctx context.Context, s Save, file []byte) (Save, 
 
 // backupsWithoutSave returns the backups of the schedule of s that none of saves lists.
 func (r *Repository) backupsWithoutSave(ctx context.Context, s Save, saves []Save) (ids []string, _ error) {
-	c, err := r.List(ctx, "")
+	l, err := r.listing(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -140,8 +150,12 @@ func (r *Repository) backupsWithoutSave(ctx context.Context, s Save, saves []Sav
 			listed[id] = true
 		}
 	}
+	c, err := r.readEntries(ctx, l, l.where(func(id string) bool { return !listed[id] }), r.entry)
+	if err != nil {
+		return nil, err
+	}
 	for _, e := range slices.Backward(c) {
-		if e.Cluster == s.Cluster && e.Schedule == s.Schedule && !listed[e.ID] && len(ids) < maxSaveBackups {
+		if e.Cluster == s.Cluster && e.Schedule == s.Schedule && len(ids) < maxSaveBackups {
 			ids = append(ids, e.ID)
 		}
 	}
@@ -213,12 +227,16 @@ func (r *Repository) ExpireSaves(ctx context.Context, latest Save) (removed int,
 	if err != nil {
 		return 0, err
 	}
-	c, err := r.List(ctx, "")
+	l, err := r.listing(ctx)
 	if err != nil {
 		return 0, err
 	}
-	backups := c.index()
-	exists := func(id string) bool { return backups[id] != nil }
+	c, err := r.readEntries(ctx, l, l.where(func(id string) bool { return !l.hasManifest(id) }), r.entry)
+	if err != nil {
+		return 0, err
+	}
+	unlisted := c.index()
+	exists := func(id string) bool { return l.hasManifest(id) || unlisted[id] != nil }
 	saves = slices.DeleteFunc(saves, func(s Save) bool {
 		return s.Damage != "" || s.Cluster != latest.Cluster || s.Schedule != latest.Schedule || s.Sequence > latest.Sequence
 	})
