@@ -31,7 +31,7 @@ type Volume struct {
 // the background until Delete is called, even after ctx has ended.
 func Create(ctx context.Context, c *api.Client, q api.ScratchCreate) (*Volume, error) {
 	q.UUID = cmp.Or(q.UUID, uuid.NewString())
-	s, err := api.Post[api.Scratch](ctx, c, api.PathScratch, q)
+	s, err := api.Call(ctx, c, api.RouteCreateScratch, q)
 	if err != nil {
 		if code := api.AsError(err).Code; code != api.CodeDenied && code != api.CodeExists {
 			_ = deleteOnce(context.WithoutCancel(ctx), c, q.UUID) // the volume may exist nevertheless
@@ -51,7 +51,7 @@ func Create(ctx context.Context, c *api.Client, q api.ScratchCreate) (*Volume, e
 func (v *Volume) renew(ctx context.Context) {
 	for sleep(ctx, requestTimeout) {
 		attempt, cancel := context.WithTimeout(ctx, requestTimeout)
-		_ = v.client.Do(attempt, "POST", api.PathScratch+"/"+v.UUID+"/renew", nil, nil) // the next attempt is early enough
+		_, _ = api.Call(attempt, v.client, api.RouteRenewScratch, api.ByID{ID: v.UUID}) // the next attempt is early enough
 		cancel()
 	}
 }
@@ -85,7 +85,7 @@ func Delete(ctx context.Context, c *api.Client, id string) error {
 func deleteOnce(ctx context.Context, c *api.Client, id string) error {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	if _, err := api.Delete(ctx, c, api.PathScratch+"/"+id); err != nil && api.AsError(err).Code != api.CodeNotFound {
+	if _, err := api.Call(ctx, c, api.RouteDeleteScratch, api.ByID{ID: id}); err != nil && api.AsError(err).Code != api.CodeNotFound {
 		return err
 	}
 	return nil
