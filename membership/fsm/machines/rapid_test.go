@@ -432,7 +432,11 @@ func commandOf(t interface{ Fatal(...any) }, draw uint64, i int, c *machines.Clu
 		case 2:
 			return settings.Activate{Format: uint32(inc)}
 		}
-		return settings.Set{Key: node, Value: boot, Version: version}
+		set := settings.Set{Key: node, Value: boot, Version: version}
+		if version%2 == 0 && inc%2 == 0 {
+			return settings.Batch{Changes: []settings.Set{set, {Key: "deleted"}}}
+		}
+		return set
 	}
 }
 
