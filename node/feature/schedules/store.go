@@ -192,7 +192,8 @@ func (old stored) changes(name string, rec *record) (changes []settings.Set, _ e
 	changed := false
 	for _, key := range slices.Sorted(maps.Keys(texts)) {
 		differs := texts[key] != old[key].Value
-		if changed = changed || differs; differs || key == RecordPrefix+name {
+		changed = changed || differs
+		if differs || key == RecordPrefix+name {
 			changes = append(changes, settings.Set{Key: key, Value: texts[key], Version: old[key].Version})
 		}
 	}
@@ -207,7 +208,8 @@ func sharedCommand(old settings.Value, name string, rec *record) (fsm.Command, e
 	all := records{}
 	_ = json.Unmarshal([]byte(old.Value), &all) // readIn has decoded it, unless it is empty
 	before, _ := json.Marshal(all)
-	if all[name] = rec; rec == nil {
+	all[name] = rec
+	if rec == nil {
 		delete(all, name)
 	}
 	after, err := json.Marshal(all)
