@@ -151,7 +151,8 @@ func (d *Device) scrubPiece(ctx context.Context, off, n int64) error {
 	s := &d.scrub
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.now.Bad += uint64(bad); err != nil {
+	s.now.Bad += uint64(bad)
+	if err != nil {
 		s.now.Error = strings.TrimPrefix(truncate(s.now.Error)+"\n"+err.Error(), "\n")
 	}
 	return nil

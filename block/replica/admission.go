@@ -73,7 +73,8 @@ func (v *Volume) admitOutgoing(now env.Boot) {
 		fallthrough
 	default:
 		s.local.Update(demand)
-		if s.window = s.local.Window(); to.admits {
+		s.window = s.local.Window()
+		if to.admits {
 			s.window = min(s.window, s.remote)
 		}
 	}
@@ -101,7 +102,8 @@ func (v *Volume) receiveAdmission(from *stream, msg *core.Message) bool {
 	case msg.Type != core.MsgQueue:
 		return false
 	case d.from == from:
-		if d.place.Update(demand); demand.Left == 0 {
+		d.place.Update(demand)
+		if demand.Left == 0 {
 			d.close()
 		}
 	case demand.Left > 0 && !v.mu.closing:

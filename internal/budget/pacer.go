@@ -67,7 +67,8 @@ type baseline struct {
 func (p *pacer) next(s sample) {
 	rate := min(int64(float64(s.progress)/s.length.Seconds()), fullRate)
 	p.rate = (3*cmp.Or(p.rate, rate) + rate) / 4
-	if p.silent++; s.ops > 0 {
+	p.silent++
+	if s.ops > 0 {
 		p.silent = 0
 	}
 	iops, latency, b := float64(s.ops)/s.length.Seconds(), s.waited/time.Duration(max(s.ops, 1)), &p.baseline

@@ -70,12 +70,14 @@ func (w *Walk) start(ctx context.Context, parts chan<- part) error {
 			return err
 		}
 		// The span grows only within a hole, because listing a fragmented range is expensive.
-		if span = min(8*span, maxSkip); hole < n {
+		span = min(8*span, maxSkip)
+		if hole < n {
 			hole, span = hole/Piece*Piece, Piece
 		}
 		from, p := off, part{end: min(off+cmp.Or(hole, Piece), w.Size), result: make(chan error, 1)}
 		parts <- p
-		if off = p.end; hole > 0 {
+		off = p.end
+		if hole > 0 {
 			p.result <- nil
 			continue
 		}

@@ -113,7 +113,8 @@ func (b *agedBench) agedRows(c *cluster) error {
 
 func (b *agedBench) wholeVolumeRows(c *cluster) error {
 	two, err := b.filledVolume(c, 1, 2, b.size)
-	if image := filepath.Join(b.dir, "image.raw"); err == nil && b.rows.MatchString("export") {
+	if err == nil && b.rows.MatchString("export") {
+		image := filepath.Join(b.dir, "image.raw")
 		url := fmt.Sprintf("iscsi://%s/%s/%d", two.Portal, two.IQN, two.LUN)
 		convert := func(cache string) seconds {
 			return writing(image, func() error { return exec.Command("qemu-img", "convert", "-t", cache, "-f", "raw", url, image).Run() })

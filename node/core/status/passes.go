@@ -83,7 +83,8 @@ func fillPasses(a *api.Volume, recorded map[string]Pass, r *ipc.VolumeReport) {
 	latest := func(compare bool) *api.Scrub {
 		return Compared(recorded[PassID(a.UUID, compare)].With(ReportedPass(r, compare)).Verify)
 	}
-	if a.Compared = latest(true); a.Checksums != nil {
+	a.Compared = latest(true)
+	if a.Checksums != nil {
 		a.Checksums.Scrub = latest(false)
 	}
 }

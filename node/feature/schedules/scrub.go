@@ -220,7 +220,8 @@ func (w *scrubWorker) advance(ctx context.Context, finished *api.RunItem) error 
 // has not started, or was lost with its primary.
 func (w *scrubWorker) attempt(v *storage.Volume) (last api.Scrub, served bool) {
 	last, served = w.LastScrub(v, w.slot.Compare)
-	if lost := w.slot.Primary != v.Config.Primary && w.Format() < clusterformat.VerificationProgress; lost || last.Began.Equal(w.slot.Before) {
+	lost := w.slot.Primary != v.Config.Primary && w.Format() < clusterformat.VerificationProgress
+	if lost || last.Began.Equal(w.slot.Before) {
 		return api.Scrub{}, served
 	}
 	return last, served

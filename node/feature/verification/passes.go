@@ -77,11 +77,13 @@ func (m *Verifier) keepPasses(ctx context.Context) {
 		if k.times == nil {
 			k.times = &passTimes{recorded: m.Clock.Now()}
 		}
-		if err = errors.Join(err, k.keep(ctx)); recorded.State == "running" {
+		err = errors.Join(err, k.keep(ctx))
+		if recorded.State == "running" {
 			times[id] = k.times
 		}
 	}
-	if m.passTimes = times; err != nil && ctx.Err() == nil {
+	m.passTimes = times
+	if err != nil && ctx.Err() == nil {
 		m.Log.Warn("cannot record or continue the verifications of volumes", zap.Error(err))
 	}
 }
