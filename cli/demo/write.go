@@ -1,22 +1,14 @@
 package demo
 
 import (
-	"bytes"
 	"context"
-	"encoding/binary"
 	"errors"
 	"fmt"
-	"math/rand/v2"
 	"os"
-	"os/signal"
-	"strings"
-	"sync"
-	"syscall"
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
-	"github.com/blockhouse-san/blockhouse/block"
-	"github.com/blockhouse-san/blockhouse/initiator"
+	"github.com/blockhouse-san/blockhouse/cli/internal/scratch"
 	"github.com/blockhouse-san/blockhouse/internal/filelock"
 	"github.com/blockhouse-san/blockhouse/multipath"
 )
@@ -31,11 +23,10 @@ type WriteResult struct {
 }
 
 const (
-	blockLen         = 4096
-	blocks           = 1024 // written in rotation
-	writeInterval    = time.Millisecond
-	minReportedPause = 300 * time.Millisecond // shortest pause that is reported
-	verifyTimeout    = 2 * time.Minute        // includes waiting for the disk to return
+	blocks         = 1024 // written in rotation
+	writeInterval  = time.Millisecond
+	reportInterval = 2 * time.Second
+	verifyTimeout  = 2 * time.Minute // includes waiting for the disk to return
 )
 
 // Write writes numbered blocks to the demo's second disk, using the portals of all nodes, until ctx
@@ -54,26 +45,41 @@ func (d *Demo) Write(ctx context.Context) (*WriteResult, error) {
 		return nil, api.Errorf(api.CodeConflict, "clusteradm demo down",
 			"demo write: this demo was created by an older version and has no disk for the write test")
 	}
-	dev, err := multipath.OpenURL(ctx, st.Scratch, multipath.Options{NoPathTimeout: -1,
-		Session: initiator.Config{InitiatorName: "iqn.2026-11.io.blockhouse:demo-writer", LogoutTimeout: time.Second}})
+	disk, err := openDisk(ctx, st.Scratch)
 	if err != nil {
 		return nil, fmt.Errorf("demo write: %w", err)
 	}
-	defer dev.Close()
-	w := &writer{d: d, dev: dev, run: rand.Uint64(), acked: make([]uint64, blocks), place: st.Place}
+	defer disk.Close()
 	adm, at := d.invocation()
 	d.printf("Writing to one disk through the portals of all three nodes. Kill its node from another terminal:\n  "+
-		"%s demo kill %s%s\nPress Ctrl-C to stop writing and verify the data.", adm, w.node(), at)
-	if err := w.write(ctx); err != nil {
+		"%s demo kill %s%s\nPress Ctrl-C to stop writing and verify the data.", adm, disk.Node(), at)
+	report := scratch.Reporter{Node: disk.Node, Print: d.printf, Every: reportInterval}
+	w := &scratch.Writer{Disk: disk, Record: scratch.NewRecord(blocks), Interval: writeInterval, OnPause: report.Pause}
+	if err := report.Run(ctx, w); err != nil {
 		return nil, fmt.Errorf("demo write: %w", err)
 	}
 	d.printf("verifying the acknowledged writes")
-	// a second ^C interrupts the check
-	rctx, stop := signal.NotifyContext(context.WithoutCancel(ctx), syscall.SIGINT, syscall.SIGTERM)
-	defer stop()
-	rctx, cancel := context.WithTimeout(rctx, verifyTimeout)
+	ctx, cancel := scratch.AfterInterrupt(ctx, verifyTimeout)
 	defer cancel()
-	return w.check(rctx)
+	checked, err := w.Verify(ctx)
+	if err != nil {
+		return nil, fmt.Errorf("demo write: %w", errors.Join(err, ctx.Err()))
+	}
+	return &WriteResult{APIVersion: api.Version, Writes: w.Record.Writes, Checked: checked, Lost: int(w.Record.LostWrites()),
+		Pause: w.Record.LongestPause}, nil
+}
+
+// openDisk opens the LUN of a URL that lists one portal of each node, in the order of nodeNames.
+func openDisk(ctx context.Context, url string) (*scratch.Disk, error) {
+	paths, err := multipath.ParseURL(url)
+	if err != nil {
+		return nil, err
+	}
+	lun := api.Scratch{Target: paths[0].Target, LUN: int(paths[0].LUN), Initiator: "iqn.2026-11.io.blockhouse:demo-writer"}
+	for i, p := range paths[:min(len(paths), len(nodeNames))] {
+		lun.Portals = append(lun.Portals, api.ScratchPortal{Node: nodeNames[i], Address: p.Portal.String()})
+	}
+	return scratch.Open(ctx, lun)
 }
 
 // lockWriter keeps out a second writer, which would overwrite the blocks of the first, until the
@@ -92,119 +98,4 @@ func (d *Demo) lockWriter() (*os.File, error) {
 			"demo write: another demo write is already running")
 	}
 	return nil, fmt.Errorf("demo write: lock %s: %w", d.Dir, err)
-}
-
-// node returns the name of the node that currently serves the disk.
-func (w *writer) node() string {
-	m, ok := w.dev.(*multipath.Device)
-	if !ok {
-		return ""
-	}
-	for _, x := range m.Paths() {
-		for i, n := range nodeNames {
-			if x.Usable && strings.HasPrefix(x.Portal, w.place.addr(i)+":") {
-				return n
-			}
-		}
-	}
-	return "no node"
-}
-
-type writer struct {
-	d     *Demo
-	dev   block.Device
-	run   uint64   // distinguishes our blocks from those of an earlier run
-	acked []uint64 // number of the newest acknowledged write, by block
-	place listenConfig
-
-	mu           sync.Mutex
-	n            uint64
-	last         time.Time // time of the latest acknowledgment
-	longestPause time.Duration
-}
-
-// fill fills a block with the run ID and sequence number in every 16 bytes, so that a torn write is
-// detected.
-func (w *writer) fill(p []byte, seq uint64) {
-	for o := 0; o < len(p); o += 16 {
-		binary.LittleEndian.PutUint64(p[o:], w.run)
-		binary.LittleEndian.PutUint64(p[o+8:], seq)
-	}
-}
-
-func (w *writer) write(ctx context.Context) error {
-	w.last = time.Now()
-	var telling sync.WaitGroup
-	quit := make(chan struct{})
-	telling.Go(func() { w.reportProgress(quit) })
-	defer telling.Wait()
-	defer close(quit)
-	p := make([]byte, blockLen)
-	for seq := uint64(1); ctx.Err() == nil; seq++ {
-		b := int64(seq % blocks)
-		w.fill(p, seq)
-		if err := w.dev.WriteAt(ctx, p, b*blockLen, 0); ctx.Err() != nil {
-			// The interrupted write may or may not have happened, so do not check this block.
-			w.acked[b] = 0
-			return nil
-		} else if err != nil {
-			return err
-		}
-		w.acked[b] = seq
-		now := time.Now()
-		w.mu.Lock()
-		pause := now.Sub(w.last)
-		w.n, w.last, w.longestPause = seq, now, max(w.longestPause, pause)
-		w.mu.Unlock()
-		if pause >= minReportedPause {
-			w.printf("%s serves the disk; I/O paused for %s", w.node(), pause.Round(10*time.Millisecond))
-		}
-		time.Sleep(writeInterval)
-	}
-	return nil
-}
-
-func (w *writer) printf(format string, a ...any) {
-	w.d.printf(time.Now().Format(time.TimeOnly)+"  "+format, a...)
-}
-
-// reportProgress prints the progress every two seconds.
-func (w *writer) reportProgress(quit <-chan struct{}) {
-	t := time.NewTicker(2 * time.Second)
-	defer t.Stop()
-	for {
-		select {
-		case <-quit:
-			return
-		case <-t.C:
-		}
-		w.mu.Lock()
-		n, idle := w.n, time.Since(w.last)
-		w.mu.Unlock()
-		if idle < minReportedPause {
-			w.printf("%d writes acknowledged; %s serves the disk", n, w.node())
-		} else {
-			w.printf("%d writes acknowledged; the next write has been waiting for %s", n, idle.Round(100*time.Millisecond))
-		}
-	}
-}
-
-// check reads back and verifies the acknowledged writes.
-func (w *writer) check(ctx context.Context) (*WriteResult, error) {
-	out := &WriteResult{APIVersion: api.Version, Writes: w.n, Pause: w.longestPause}
-	got, want := make([]byte, blockLen), make([]byte, blockLen)
-	for b, seq := range w.acked {
-		if seq == 0 {
-			continue
-		}
-		if err := w.dev.ReadAt(ctx, got, int64(b)*blockLen); err != nil {
-			return out, fmt.Errorf("demo write: read back block %d: %w", b, errors.Join(err, ctx.Err()))
-		}
-		w.fill(want, seq)
-		out.Checked++
-		if !bytes.Equal(got, want) {
-			out.Lost++
-		}
-	}
-	return out, nil
 }

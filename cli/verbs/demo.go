@@ -127,8 +127,9 @@ func (a *app) demoWrite(open func() (*demo.Demo, error)) *cobra.Command {
 				w.Pause.Round(time.Millisecond))
 		}
 		if err == nil && w.Lost > 0 {
-			err = api.Errorf(api.CodeInternal, "clusteradm demo status",
-				"demo write: verified %d blocks, and %d of them are missing their last acknowledged write", w.Checked, w.Lost)
+			// Ctrl-C is the ordinary end of this command, so it must not turn the loss into status 130.
+			err = exitStatus(a.report(api.Errorf(api.CodeInternal, "clusteradm demo status",
+				"demo write: verified %d blocks, and %d of them are missing their last acknowledged write", w.Checked, w.Lost)))
 		}
 		return err
 	}
