@@ -28,7 +28,7 @@ var helpGroups = map[string][]helpGroup{
 	"volume": {
 		{"Daily work", "list show status create resize clone rename delete undelete"},
 		{"Settings", "set label limit cache reserve min-in-sync"},
-		{"Replicas and checks", "replica handover wait scrub verify"},
+		{"Replicas and checks", "replica handover wait scrub verify drill"},
 		{"Images", "import export"},
 		{"Recovery", "recover adopt discard key accept force-promote"},
 	},
