@@ -12,6 +12,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/internal/distro"
 	"github.com/blockhouse-san/blockhouse/internal/gfs2extend"
+	"github.com/blockhouse-san/blockhouse/internal/kernelmodule"
 	"github.com/blockhouse-san/blockhouse/internal/mountdir"
 )
 
@@ -78,16 +79,7 @@ func CheckGFS2(ctx context.Context, wwid, dir string) (faults []Fault) {
 	if _, err := clusteradm(); err != nil {
 		faults = append(faults, Fault{"the binary \"clusteradm\" is missing", "install it in the directory of clusterd"})
 	}
-	var modules []string
-	for _, m := range []string{"gfs2", "dlm", "iscsi_tcp", "dm_multipath"} {
-		if exists("/sys/module/" + m) {
-			continue
-		}
-		if _, err := runTool(ctx, "modprobe", "--dry-run", m); err != nil {
-			modules = append(modules, m)
-		}
-	}
-	if len(modules) > 0 {
+	if modules := kernelmodule.Missing(ctx, "gfs2", "dlm", "iscsi_tcp", "dm_multipath"); len(modules) > 0 {
 		faults = append(faults, Fault{"missing kernel modules: " + strings.Join(modules, ", "),
 			"boot a kernel that has these modules, such as the distribution's standard kernel"})
 	}

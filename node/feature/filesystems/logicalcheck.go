@@ -13,8 +13,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/internal/distro"
 	"github.com/blockhouse-san/blockhouse/internal/fstab"
+	"github.com/blockhouse-san/blockhouse/internal/kernelmodule"
 	"github.com/blockhouse-san/blockhouse/internal/mountdir"
-	"github.com/blockhouse-san/blockhouse/internal/run"
 	"github.com/blockhouse-san/blockhouse/internal/systemd"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
 	"github.com/blockhouse-san/blockhouse/node/kernelstate"
@@ -59,13 +59,8 @@ func hostFaults(ctx context.Context) (faults []hostdisk.Fault) {
 	if _, err := os.Stat(mountHelper); err != nil && systemd.Booted() {
 		add(mountHelper+" is missing", "ln -s $(command -v clusteradm) "+mountHelper)
 	}
-	for _, module := range []string{"gfs2", "dlm"} {
-		if _, err := os.Stat("/sys/module/" + module); err == nil {
-			continue
-		}
-		if _, err := run.Output(ctx, "modprobe", "--dry-run", module); err != nil {
-			add("missing kernel module: "+module, "boot a kernel that has this module, such as the distribution's standard kernel")
-		}
+	for _, module := range kernelmodule.Missing(ctx, "gfs2", "dlm") {
+		add("missing kernel module: "+module, "boot a kernel that has this module, such as the distribution's standard kernel")
 	}
 	return faults
 }
