@@ -43,8 +43,10 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/nashost"
 	"github.com/blockhouse-san/blockhouse/internal/textfile"
 	"github.com/blockhouse-san/blockhouse/internal/version"
+	"github.com/blockhouse-san/blockhouse/internal/volumedir"
 	"github.com/blockhouse-san/blockhouse/node/control"
 	"github.com/blockhouse-san/blockhouse/node/feature/claims"
+	"github.com/blockhouse-san/blockhouse/node/feature/clustercheck"
 	"github.com/blockhouse-san/blockhouse/node/feature/filesystems"
 	"github.com/blockhouse-san/blockhouse/node/feature/volumebackup"
 	"github.com/blockhouse-san/blockhouse/node/feature/volumegroups"
@@ -213,6 +215,14 @@ func root() *cobra.Command {
 			Short: "Write, read or remove backups of volumes",
 			Args:  cobra.ExactArgs(1),
 			RunE:  func(_ *cobra.Command, args []string) error { return volumebackup.RunStep(args[0], os.Stdin, os.Stdout) },
+		},
+		&cobra.Command{
+			Use:   clustercheck.DiskWorker + " VOLUME_DIR DATA_DIR",
+			Short: "Measure the data disk for \"clusteradm cluster check\"",
+			Args:  cobra.ExactArgs(2),
+			RunE: func(_ *cobra.Command, args []string) error {
+				return clustercheck.MeasureDisk(volumedir.Dir{Path: args[0], DataDir: args[1]}, os.Stdout)
+			},
 		},
 		&cobra.Command{
 			Use:   "dlm-keeper RUN_DIR",

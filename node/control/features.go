@@ -21,6 +21,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/feature/backup"
 	"github.com/blockhouse-san/blockhouse/node/feature/capacity"
 	"github.com/blockhouse-san/blockhouse/node/feature/claims"
+	"github.com/blockhouse-san/blockhouse/node/feature/clustercheck"
 	"github.com/blockhouse-san/blockhouse/node/feature/cmanconf"
 	"github.com/blockhouse-san/blockhouse/node/feature/diagnosis"
 	"github.com/blockhouse-san/blockhouse/node/feature/disks"
@@ -165,6 +166,7 @@ func (m *member) makeFeatures() {
 		paths.New(deps),
 		listeners.New(deps),
 		m.diagnosis.Feature(),
+		clustercheck.New(deps, fences.DeviceStatuses),
 		disks.New(deps),
 		images.New(deps, m.volumes.Catalog, m.volumes.Loader),
 		scratchvolumes.New(deps, m.volumes.Creator),

@@ -504,6 +504,44 @@ export interface CertificateRequest {
   csr?: string;
 }
 
+/** CheckNetwork selects one of the addresses of a storage node. */
+export type CheckNetwork =
+  | "replication"
+  | "first"
+  | "second";
+
+/** CheckResult is the result of a step. Only the field for the kind of the step is set. */
+export interface CheckResult {
+  apiVersion: string;
+  /** NoResponse is why the node has returned no result. */
+  no_response?: string;
+  setup?: NodeSetup;
+  disk?: DiskMeasurement;
+  link?: LinkMeasurement;
+  fence?: FenceDeviceStatus[];
+}
+
+/** CheckStep is one step of a check. */
+export interface CheckStep {
+  /** Run is a UUID that the client chooses for all steps of one check. */
+  run?: string;
+  kind?: CheckStepKind;
+  node?: string;
+  peer?: string;
+  network?: CheckNetwork;
+  /** Uses names what the nodes with the host role will be used for: disks, gfs2, lvm, nfs, smb, mariadb or mysql. */
+  uses?: string[];
+}
+
+/** CheckStepKind selects what a step of a check does. */
+export type CheckStepKind =
+  | "claim"
+  | "release"
+  | "inspect"
+  | "disk"
+  | "link"
+  | "fence";
+
 /** Checksums holds the checksum results of the served replica since it was opened. */
 export interface Checksums {
   /** reads of a block that did not match */
@@ -898,6 +936,19 @@ export interface DiskGrant {
   script?: string;
 }
 
+/** DiskMeasurement describes the data disk of a node. Speed is missing if Unmounted, Full or Error is set. */
+export interface DiskMeasurement {
+  path: string;
+  speed?: WriteSpeed;
+  /** Unmounted is set if the filesystem that held Path is not mounted. */
+  unmounted?: boolean;
+  /** SystemDisk is set if Path is on the filesystem of the operating system. */
+  system_disk?: boolean;
+  /** Full is set if the measurement would need space that is kept for snapshots, deleted volumes or the Raft log. */
+  full?: boolean;
+  error?: string;
+}
+
 /** DiskPortal is one path to a disk. */
 export interface DiskPortal {
   node: string;
@@ -1136,6 +1187,20 @@ export interface FenceDeviceSet {
    * value shows it. A leader of release 0.2.0 refuses this field.
    */
   secret?: string[];
+}
+
+/** FenceDeviceStatus is the response of a fence device to the status action for one node. */
+export interface FenceDeviceStatus {
+  device: string;
+  node: string;
+  plug?: string;
+  /** By is the node that has run the fence agent. */
+  by?: string;
+  /** Off is set if a power switch reports that the node is off. */
+  off?: boolean;
+  error?: string;
+  /** Skipped is why the device was not queried. */
+  skipped?: string;
 }
 
 /** FenceEvent is an entry of the append-only fence history. */
@@ -1884,6 +1949,15 @@ export interface Leave {
   force?: boolean;
 }
 
+/** LinkMeasurement describes one direction of the link between two storage workers. */
+export interface LinkMeasurement {
+  round_trip_ns?: number;
+  bytes_per_second?: number;
+  /** DropsLargePackets is set if small packets pass and full-size packets do not. */
+  drops_large_packets?: boolean;
+  error?: string;
+}
+
 /**
  * ListQuery holds the query parameters that every route with a List response accepts. A request
  * without any of them returns all items in the route's own order. A request with one of them also
@@ -2191,6 +2265,16 @@ export interface NodeDrainSet {
   on?: boolean;
 }
 
+/** NodeInterface is one address of a network interface that has a carrier. */
+export interface NodeInterface {
+  name: string;
+  /** with the length of its prefix */
+  address: string;
+  mtu: number;
+  /** Speed is the negotiated speed in Mbit/s, or 0 if it is unknown. */
+  speed_mbit?: number;
+}
+
 /** NodeLabels changes the labels of a node. Removing a label that is not set is not an error. */
 export interface NodeLabels {
   set?: Record<string, string>;
@@ -2241,6 +2325,21 @@ export interface NodeSecretSet {
   nodes?: string[];
   all?: boolean;
   on?: boolean;
+}
+
+/** NodeSetup describes the network interfaces and the missing software of a node. */
+export interface NodeSetup {
+  /** Addresses has the IP address of a storage node for each CheckNetwork that it has. */
+  addresses?: Record<string, string>;
+  interfaces?: NodeInterface[];
+  /** Distant is set if the node's profile is for a wide-area network. */
+  distant?: boolean;
+  /** WorkerError is why the storage worker cannot take part in the measurement of links. */
+  worker_error?: string;
+  missing_packages?: string[];
+  /** Install is the command that installs MissingPackages. */
+  install?: string;
+  missing_modules?: string[];
 }
 
 /** NodeShare is the load of a node before and after a rebalance. */
@@ -5457,6 +5556,15 @@ export interface WorkerRestart {
   allow_pause?: boolean;
 }
 
+/** WriteSpeed is the measured speed of a disk or a volume. */
+export interface WriteSpeed {
+  /** Commit is the median time of a 4 KiB write and its flush, with one write at a time. */
+  commit_ns: number;
+  commits_per_second: number;
+  /** BytesPerSecond is the rate of large sequential writes, including their flushes. */
+  bytes_per_second: number;
+}
+
 /** Routes has the bodies of each route, or undefined if there is no JSON document. */
 export interface Routes {
   /** succeeds if the process is running */
@@ -5503,6 +5611,8 @@ export interface Routes {
   /** ?replicas=N: for volumes with N replicas (default: the cluster's, or 1); ?tenant=NAME: for that tenant */
   "GET /v1/capacity": { request: undefined; response: Capacity };
   "GET /v1/capacity/nodes": { request: undefined; response: List<NodeCapacity> };
+  /** runs one measurement; refused while another check is running */
+  "POST /v1/check": { request: CheckStep; response: CheckResult };
   "POST /v1/cluster-conf": { request: ClusterConfImport; response: ClusterConfImported };
   /** ?secrets=1 includes the passwords of fence devices and requires an administrator */
   "GET /v1/cluster-conf": { request: undefined; response: ClusterConfExport };
@@ -6017,6 +6127,7 @@ export const callers: Record<keyof Routes, Who> = {
   "POST /v1/bindings": "operators",
   "GET /v1/capacity": "readers+tenants",
   "GET /v1/capacity/nodes": "readers",
+  "POST /v1/check": "admins",
   "POST /v1/cluster-conf": "admins",
   "GET /v1/cluster-conf": "readers",
   "POST /v1/cluster/admin-certs": "admins",
@@ -6311,6 +6422,9 @@ export const PathRestore = "/v1/cluster/restore";
 
 /** PathCapacity is the path of the space that is available for volumes. */
 export const PathCapacity = "/v1/capacity";
+
+/** PathCheck is the path of the steps of "clusteradm cluster check". */
+export const PathCheck = "/v1/check";
 
 /** HeaderTimeout carries how long the client waits, in milliseconds. */
 export const HeaderTimeout = "X-Blockhouse-Timeout";

@@ -105,3 +105,13 @@ func deliver(ctx context.Context, c *net.TCPConn, data []byte, timeout time.Dura
 	}
 	return nil
 }
+
+// DropsLargePackets reports whether small packets reach a TLS port and full-size packets repeatedly do not.
+func DropsLargePackets(ctx context.Context, addr string) bool {
+	for range stuckBursts {
+		if !sendBurst(ctx, addr, burstFor("replica"), time.Second).stuck {
+			return false
+		}
+	}
+	return true
+}

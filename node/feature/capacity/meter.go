@@ -49,7 +49,7 @@ func (m *Meter) Measure(cfg *config.Config, deleted int64) {
 	var now Report
 	if cfg.Roles.Storage {
 		now.Volumes = measure(cfg.VolumeDir(), deleted, warn, before.Volumes)
-		now.SystemDisk = warn > 0 && onSystemDisk(cfg.VolumeDir())
+		now.SystemDisk = warn > 0 && OnSystemDisk(cfg.VolumeDir())
 	}
 	if now.Volumes == nil || !sameFilesystem(cfg.VolumeDir(), cfg.DataDir) {
 		now.Data = measure(cfg.DataDir, 0, warn, before.Data)

@@ -10,8 +10,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/core/status"
 )
 
-// onSystemDisk reports whether dir shares its filesystem with the operating system.
-func onSystemDisk(dir string) bool {
+// OnSystemDisk reports whether dir shares its filesystem with the operating system.
+func OnSystemDisk(dir string) bool {
 	return slices.ContainsFunc([]string{"/", "/var"}, func(system string) bool { return sameFilesystem(dir, system) })
 }
 

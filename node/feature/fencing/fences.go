@@ -46,4 +46,5 @@ func (fe *Fences) routes(mux *httpapi.Router) {
 
 	httpapi.Change(mux, routeEnd, fe.attemptEnded)
 	httpapi.Direct(mux, routeUnfence, fe.unfenceHere)
+	httpapi.Direct(mux, routeDeviceStatus, fe.serveDeviceStatus)
 }

@@ -25,6 +25,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
 	fsmstorage "github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/ipc"
+	"github.com/blockhouse-san/blockhouse/node/ipc/linktest"
 	"github.com/blockhouse-san/blockhouse/node/worker/peernet"
 	"github.com/blockhouse-san/blockhouse/scsi"
 )
@@ -129,9 +130,9 @@ func (w *worker) openMesh(ctx context.Context, want *desired) *replica.Mesh {
 	w.reps.cluster = want.cluster
 	w.reps.mesh = replica.NewMesh(replica.MeshOptions{Cluster: want.cluster, Node: want.node, Incarnation: w.link.Incarnation(),
 		Listen: peernet.Listen(ctx, w.network, w.cfg.ReplicaAddr(), "listen.replica", w.log), Network: w.network,
-		Server: peernet.ServerTLS(keys, w.clock.Wall, w.reps.members, replicaALPN, snapshotALPN),
+		Server: peernet.ServerTLS(keys, w.clock.Wall, w.reps.members, replicaALPN, snapshotALPN, linktest.ALPN),
 		Client: conf.Client, Peer: peernet.Name, Addr: w.reps.addr,
-		Protocols: map[string]func(net.Conn){snapshotALPN: w.acceptSnapshotPeer},
+		Protocols: map[string]func(net.Conn){snapshotALPN: w.acceptSnapshotPeer, linktest.ALPN: w.acceptLinkTest},
 		Answer:    w.handleForwarded, Log: w.log.Named("mesh"), Lease: replicaLease(w.cfg.Profile),
 	})
 	mesh := w.reps.mesh

@@ -68,6 +68,7 @@ func (w *worker) serveSnapshots(ctx context.Context) {
 		context.AfterFunc(ctx, func() { _ = srv.Close() })
 	}
 	local, peers := w.snapshotRoutes()
+	w.registerLinkTestRoutes(ctx, local)
 	serve(w.snapshots.net.incoming, peers)
 	if ln, err := sockname.Replace(snapdata.Socket(w.cfg.RunDir)); err != nil {
 		w.log.Error("cannot open the socket for backups and exports", zap.Error(err))
