@@ -63,6 +63,9 @@ func (s *site) types(c docrun.Command) string {
 			s.token, advice.Shell("script -qefc %s /tmp/screen", c.Text))
 	case strings.HasPrefix(c.Text, "clusteradm status"):
 		s.awaitHealth()
+	case strings.HasPrefix(c.Text, "clusteradm cluster check"): // a guest may be slow, but must have no other finding
+		script = "{ " + c.Text + "\n} >/tmp/check || true; cat /tmp/check; grep -q 'the check, which took' /tmp/check && " +
+			`test -z "$(grep -E '^[a-z]+\.[a-z-]+: ' /tmp/check | grep -vE '^[a-z]+\.slow: ')"`
 	}
 	if len(c.Want) == 0 { // the page does not specify the output
 		c.Want = []string{"…"}
