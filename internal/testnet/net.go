@@ -19,6 +19,7 @@
 //	Net.DropFromCommand   loses iSCSI traffic, starting at a SCSI command
 //	Port.Delay            delays the frames to a node
 //	Port.Reject           resets TCP connections to a node, as a firewall does
+//	Port.Shape, Unshape   limits the rate to a node
 //	Port.Down, Up         takes the carrier away, as a pulled cable does
 //	Port.DelAddr, AddAddr takes a node's address away
 //	Proxy                 delays, limits, stalls or resets TCP connections, and needs no namespace

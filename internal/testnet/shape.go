@@ -29,3 +29,12 @@ func (p *Port) Shaped() (sent, dropped int64) {
 	}
 	return sent, dropped
 }
+
+// Unshape removes the limit of Shape.
+func (p *Port) Unshape() {
+	n := p.bridge.net
+	n.t.Helper()
+	if out, err := n.hub.Run("tc", "qdisc", "del", "dev", p.Dev, "root"); err != nil {
+		n.t.Fatal(err, out)
+	}
+}

@@ -40,6 +40,9 @@ BENCH_commits = $(call bench-program,bench,./test/bench,commits)
 # I/O of hosts, as root: -rows 'aged|export|verify|rebuild', -reps 5, -size 3072, -help.
 BENCH_aged = $(call bench-program,bench,./test/bench,aged)
 
+# The figures of "clusteradm cluster check" compared with fio and libiscsi, in 3 minutes. It needs libiscsi-dev: -reps 5.
+BENCH_check = $(call bench-program,bench,./test/bench,check)
+
 # The cost of snapshots and encryption, compared with a plain volume: -rows REGEXP, -reps 15, -size 1024, -help.
 BENCH_snapshots = $(call bench-program,bench,./test/bench,snapshots)
 

@@ -7,6 +7,7 @@
 // the target's process.
 //
 // The subcommands volumes, snapshots, commits and growth measure the volumes of running clusters.
+// The subcommand check compares the figures of "clusteradm cluster check" with those of other tools.
 package main
 
 import (
@@ -100,6 +101,8 @@ func run(args, self []string, w io.Writer) error {
 			return aged(args[1:], w)
 		case "growth":
 			return growth(args[1:], w)
+		case "check":
+			return compareCheck(args[1:], w)
 		case "commits":
 			return commits(args[1:], self, w)
 		}
