@@ -19,6 +19,9 @@ type Arbiter struct {
 	Text  string `json:"text,omitempty" yaml:"text,omitempty"` // the arbiter's record, or the error
 }
 
+// IsReady reports whether either voter may continue alone. It returns false if a is nil.
+func (a *Arbiter) IsReady() bool { return a != nil && a.State == ArbiterReady }
+
 // States of an Arbiter.
 const (
 	ArbiterReady   = "ready"

@@ -83,7 +83,7 @@ func (ld *Leader) demotesFirst(ctx context.Context, victim string) bool {
 	case a.State == api.ArbiterUnknown: // a new leader has not asked yet
 		return ld.Table.TimeAsLeader() < 2*ld.Config.Times().TTL
 	}
-	return a.State == api.ArbiterReady &&
+	return a.IsReady() &&
 		ld.changeVoter(ctx, raftlog.Change{Op: raftlog.OpDemote, ID: victim, Why: "a fence device is about to act on the node"})
 }
 

@@ -103,8 +103,7 @@ func (p *LinkInput) quorateWithout(victims []DLMVictim, arbiter *api.Arbiter) bo
 			votes++
 		}
 	}
-	tiebreak := arbiter != nil && arbiter.State == api.ArbiterReady
-	return 2*votes > len(p.Voters) || tiebreak && len(p.Voters) == 2 && votes == 1
+	return 2*votes > len(p.Voters) || arbiter.IsReady() && len(p.Voters) == 2 && votes == 1
 }
 
 // UnreachableMember returns a member of the kernel lockspace space to which the DLM link of node is dead,

@@ -66,7 +66,7 @@ func (p *View) findings() (out []Finding) {
 
 // arbiter returns the state of the arbiter. It is ready only if both voters reach it.
 func (p *View) arbiter() *api.Arbiter {
-	if p.Arbiter == nil || p.Arbiter.State != api.ArbiterReady {
+	if !p.Arbiter.IsReady() {
 		return p.Arbiter
 	}
 	for _, f := range p.findings() {
@@ -106,7 +106,7 @@ func findingProblems(p View) (out problems) {
 			x.Action = "check that disk and the kernel log on " + f.Node + ", because elections and failovers wait for it"
 			out.add(api.ProblemNodeDataDirFailing, f.Node, x)
 		case UnreliableArbiter:
-			if a := p.arbiter(); a != nil && a.State == api.ArbiterReady { // voteProblems reports the other states
+			if p.arbiter().IsReady() { // voteProblems reports the other states
 				x.What = "the arbiter " + f.Part + " is unreliable; a tiebreak may be slow or fail"
 				x.Action = "check the arbiter's machine, and the network between it and " + f.from
 				out.add(api.ProblemClusterArbiterUnreliable, wholeCluster, x)

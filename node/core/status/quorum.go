@@ -26,7 +26,7 @@ func Quorum(p View, nodes []api.Node) api.Quorum {
 		q.Online = []string{p.Node}
 	}
 	q.Survives = max(0, len(q.Online)-q.Needed)
-	if len(q.Voters) == 2 && len(q.Online) == 2 && q.Arbiter != nil && q.Arbiter.State == api.ArbiterReady {
+	if len(q.Voters) == 2 && len(q.Online) == 2 && q.Arbiter.IsReady() {
 		q.Survives = 1
 	}
 	return q
@@ -139,7 +139,7 @@ func voteProblems(s *api.Status) (out problems) {
 	case nv == 1:
 		add(api.ProblemClusterSingleVoter, oneVoter, "fewer than three nodes are eligible to vote",
 			"join more nodes until there are three", "clusteradm token create")
-	case nv == 2 && q.Arbiter != nil && q.Arbiter.State == api.ArbiterReady:
+	case nv == 2 && q.Arbiter.IsReady():
 		if q.Survives == 0 {
 			add(api.ProblemClusterQuorumAtRisk, "one of the two voters is down",
 				"the remaining voter continues alone once it has won the tiebreak at the arbiter",

@@ -209,14 +209,13 @@ func (vo *Votes) Change(ctx context.Context, c raftlog.Change) error {
 // evicted. A record is opened only after both voters have reported its arbiter. The barrier tells the
 // voter of its eviction. Otherwise it could miss the change too, and claim the record before that is updated.
 func (vo *Votes) needsNoReport(ctx context.Context, st QuorumState) bool {
-	return vo.cache.status(st.Arbiter.Address).State == api.ArbiterReady && vo.Raft.Barrier(ctx) == nil
+	return vo.cache.status(st.Arbiter.Address).IsReady() && vo.Raft.Barrier(ctx) == nil
 }
 
 // Ready reports whether both voters have saved the current arbiter setting, and its record is open.
 func (vo *Votes) Ready() bool {
 	outdated, unknown := vo.arbiterVersions(vo.Raft.Configuration().Voters(), vo.Setting(ArbiterSetting).Version)
-	a := vo.Status(true)
-	return !outdated && !unknown && a != nil && a.State == api.ArbiterReady
+	return !outdated && !unknown && vo.Status(true).IsReady()
 }
 
 // TiebreakTime returns how long after the expiry of its lease a node has won an undelayed tiebreak, at the

@@ -67,7 +67,7 @@ func quorumObstacles(p *status.View, nodes []api.Node, node string) (out []api.O
 		}
 	}
 	// The node that remains will be the leader, so only the leader must reach the arbiter.
-	tiebreak := len(q.Voters) == 2 && remaining == 1 && p.Arbiter != nil && p.Arbiter.State == api.ArbiterReady
+	tiebreak := len(q.Voters) == 2 && remaining == 1 && p.Arbiter.IsReady()
 	if remaining < q.Needed && !tiebreak {
 		b.Why = fmt.Sprintf("the cluster would lose quorum: %d of %d votes would remain, but it needs %d%s",
 			remaining, len(q.Voters), q.Needed, missing)

@@ -61,8 +61,7 @@ func (s *services) cluster() plan.Cluster {
 	})
 	if len(out.Services.Services) > 0 {
 		out.Site.Voters = s.Raft.Configuration().Voters()
-		arbiter := s.Arbiter()
-		out.Site.Arbiter = arbiter != nil && arbiter.State == api.ArbiterReady
+		out.Site.Arbiter = s.Arbiter().IsReady()
 	}
 	return out
 }
