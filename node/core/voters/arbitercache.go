@@ -15,9 +15,8 @@ type arbiterCache struct {
 	change  ctxMutex
 	mu      sync.Mutex
 	address string // the arbiter that received the last request
-	known   bool   // that request succeeded
 	rec     race.Record
-	err     string
+	err     string // why that request failed, or ""
 
 	// changes counts the possible changes of the voters, and confirmed is the count that a barrier has
 	// confirmed. The Raft library does not tell the index of its configuration.
@@ -27,7 +26,7 @@ type arbiterCache struct {
 func (k *arbiterCache) note(address string, rec race.Record, err error) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	k.address, k.known, k.err = address, err == nil, ""
+	k.address, k.err = address, ""
 	if err != nil {
 		k.err = err.Error()
 		return
@@ -35,24 +34,27 @@ func (k *arbiterCache) note(address string, rec race.Record, err error) {
 	k.rec = rec
 }
 
+// succeededLocked reports whether a request was sent, and succeeded.
+func (k *arbiterCache) succeededLocked() bool { return k.address != "" && k.err == "" }
+
 // responds reports whether the last request to an arbiter succeeded.
 func (k *arbiterCache) responds() bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	return k.known
+	return k.succeededLocked()
 }
 
 // answered reports whether the last request went to the arbiter at address, and succeeded.
 func (k *arbiterCache) answered(address string) bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	return k.known && k.address == address
+	return k.succeededLocked() && k.address == address
 }
 
 func (k *arbiterCache) forget() {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	k.address, k.known, k.rec, k.err = "", false, race.Record{}, ""
+	k.address, k.rec, k.err = "", race.Record{}, ""
 }
 
 // status returns the state of the arbiter at address. While one arbiter replaces another, the
@@ -64,7 +66,7 @@ func (k *arbiterCache) status(address string) *api.Arbiter {
 	switch {
 	case k.address != address:
 		a.State, a.Text = api.ArbiterUnknown, ""
-	case !k.known:
+	case !k.succeededLocked():
 		a.State, a.Text = api.ArbiterSilent, k.err
 	case k.rec.Closed:
 		a.State = api.ArbiterClosed
