@@ -62,6 +62,7 @@ type Data struct {
 	since    uint64   // for Behind: the epoch in which it left the in-sync set
 	mixed    bool     // a resync was interrupted, so it mixes old and new blocks
 	blank    bool     // for Behind: its disk was rolled back, or its metadata is lost
+	isNew    bool     // for Behind: the record lists it as never having been in sync
 	unopened bool     // its disk is missing or failed before it was opened
 }
 
@@ -79,6 +80,7 @@ func (a Assessment) Data(node string) (d Data) {
 		d.Freshness = Unfilled
 	case o != nil:
 		d.Freshness, d.since, d.mixed, d.blank = Behind, o.Since, st.Partial, st.Blank
+		d.isNew = o.State == core.NewCopy
 	case st.Blank:
 		d.Freshness = Unknown
 	case st.Suspect:
@@ -94,6 +96,10 @@ func (a Assessment) isIntact(node string) bool {
 	r := a.evidence(node).Report
 	return isOpen(r) && !r.Unfilled && !r.Replica.Blank && !r.Replica.Partial && !r.Replica.Failed
 }
+
+func (d Data) wasComplete() bool { return !d.isNew && d.Freshness != Unfilled }
+
+func (d Data) isReadable() bool { return d.Reported && !d.DiskFailing && d.wasComplete() }
 
 // newer reports whether d is known to have more recent data than o.
 func (d Data) newer(o Data) bool {
@@ -140,10 +146,7 @@ func (d Data) RepairAdvice(node string) string {
 }
 
 // WasComplete reports whether the replica on node has, or once had, all data of the volume.
-func (a Assessment) WasComplete(node string) bool {
-	o := a.config.Other(node)
-	return (o == nil || o.State != core.NewCopy) && a.Data(node).Freshness != Unfilled
-}
+func (a Assessment) WasComplete(node string) bool { return a.Data(node).wasComplete() }
 
 // MayHaveData reports whether the replica on node was once complete, or may have been although the record
 // lists it as new. A forced promotion records the other replicas as new, but they keep their data until the
@@ -151,20 +154,18 @@ func (a Assessment) WasComplete(node string) bool {
 func (a Assessment) MayHaveData(node string) bool {
 	d, forced := a.Data(node), a.volume.Forced
 	overruled := forced != nil && d.since == forced.Epoch
-	return d.Freshness != Unfilled && (overruled || a.config.RolledBack() || a.WasComplete(node))
+	return d.Freshness != Unfilled && (overruled || a.config.RolledBack() || d.wasComplete())
 }
 
 // IsReadable reports whether the replica on node is open on a healthy disk, and was once complete.
-func (a Assessment) IsReadable(node string) bool {
-	d := a.Data(node)
-	return d.Reported && !d.DiskFailing && a.WasComplete(node)
-}
+func (a Assessment) IsReadable(node string) bool { return a.Data(node).isReadable() }
 
 // Best returns the running node that has the newest replica on a healthy disk, or "" if there is none.
 func (a Assessment) Best() (best string) {
+	var newest Data
 	for _, n := range a.config.Members() {
-		if a.IsReadable(n) && (best == "" || a.Data(n).newer(a.Data(best))) {
-			best = n
+		if d := a.Data(n); d.isReadable() && (best == "" || d.newer(newest)) {
+			best, newest = n, d
 		}
 	}
 	return best
@@ -174,7 +175,10 @@ func (a Assessment) Best() (best string) {
 // the subset of those nodes that are running.
 func (a Assessment) Newer(node string) (all, running []string) {
 	mine := a.Data(node)
-	all = slices.DeleteFunc(a.config.Members(), func(n string) bool { return n == node || !a.WasComplete(n) || !a.Data(n).newer(mine) })
+	all = slices.DeleteFunc(a.config.Members(), func(n string) bool {
+		d := a.Data(n)
+		return n == node || !d.wasComplete() || !d.newer(mine)
+	})
 	slices.SortStableFunc(all, func(x, y string) int {
 		switch {
 		case a.Data(x).newer(a.Data(y)):

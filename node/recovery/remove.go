@@ -42,7 +42,7 @@ func (a Assessment) IsSuperseded(node string) bool {
 	return !a.MayHaveData(node) || slices.ContainsFunc(a.config.Members(), func(n string) bool {
 		d := a.Data(n)
 		asNew := d.newer(mine) || d.Freshness == Behind && d.since == mine.since
-		return n != node && a.IsReadable(n) && asNew && !d.mixed && !d.blank
+		return n != node && d.isReadable() && asNew && !d.mixed && !d.blank
 	})
 }
 

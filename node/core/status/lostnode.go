@@ -39,12 +39,11 @@ func LostNodeAdvice(p *RelocationInput, v *storage.Volume, node string) (action,
 		return "bring " + strings.Join(inSync, " or ") + " back online, because its replica has all the data" +
 			cmp.Or(lastResortAdvice(p, v), ", or delete the volume, starting with "+deleteVolumeCommand(p, v)), show
 	case other == "":
-		outdated := anotherWithData(a, c, node)
-		if outdated != "" && AllFenced(&p.NodeInput, c) {
-			return "bring " + outdated + " back online for its outdated replica of " + v.Name + ", or replace that node first " +
-				"if it is permanently lost too", advice.Run("node replace %s", outdated)
+		outdated := othersWhere(c, node, a.WasComplete)
+		if len(outdated) > 0 && AllFenced(&p.NodeInput, c) {
+			return bringBackOrReplace("bring "+outdated[0]+" back online for its outdated replica of "+v.Name, outdated[0])
 		}
-		if outdated != "" {
+		if len(outdated) > 0 {
 			return "bring another node with a replica of " + v.Name + " back online, " +
 				"or delete the volume, starting with " + deleteVolumeCommand(p, v), show
 		}
@@ -70,14 +69,14 @@ func AllFenced(p *NodeInput, c *replica.Config) bool {
 	})
 }
 
-// anotherWithData returns a node other than the given one that has, or once had, a complete replica, or "".
-func anotherWithData(a recovery.Assessment, c *replica.Config, node string) string {
-	for _, n := range c.Members() {
-		if n != node && a.WasComplete(n) {
-			return n
-		}
-	}
-	return ""
+// othersWhere returns the nodes other than the given one that have a replica and meet a condition.
+func othersWhere(c *replica.Config, node string, meets func(node string) bool) []string {
+	return slices.DeleteFunc(c.Members(), func(n string) bool { return n == node || !meets(n) })
+}
+
+// bringBackOrReplace completes the advice to bring a node back with the alternative of replacing that node.
+func bringBackOrReplace(bringBack, node string) (action, command string) {
+	return bringBack + ", or replace that node first if it is permanently lost too", advice.Run("node replace %s", node)
 }
 
 // unrecordedDataAdvice returns the advice for a replica that may have the data of v, although the record does
@@ -100,15 +99,14 @@ func unrecordedDataAdvice(p *RelocationInput, v *storage.Volume) (action, comman
 				"in the discarded history",
 			recovery.Command(v.Name, found)
 	case away != "":
-		return "bring the replica on " + away + " back online for the data that it may still have, or replace that node first " +
-			"if it is permanently lost too", advice.Run("node replace %s", away)
+		return bringBackOrReplace("bring the replica on "+away+" back online for the data that it may still have", away)
 	}
 	return "", ""
 }
 
 // OthersThatMayHaveData returns the nodes other than the given one whose replicas may have data of v.
 func OthersThatMayHaveData(p *ReplicaInput, v *storage.Volume, node string) []string {
-	return slices.DeleteFunc(v.Config.Members(), func(n string) bool { return n == node || !p.Assess(v).MayHaveData(n) })
+	return othersWhere(&v.Config, node, p.Assess(v).MayHaveData)
 }
 
 func deleteVolumeCommand(p *RelocationInput, v *storage.Volume) string {
