@@ -65,9 +65,10 @@ func (g Gate) Check(o Order) *Withheld {
 	if o.basis != Automatic {
 		return nil
 	}
-	switch doubt := g.Doubt(o); {
-	case g.Pause != nil && !g.Pause.approves(o):
+	if g.Pause != nil && !g.Pause.approves(o) {
 		return &Withheld{"automatic erasure is paused after " + g.Pause.Cause(), ResumeCommand}
+	}
+	switch doubt := g.Doubt(o); {
 	case doubt != nil:
 		return doubt
 	case g.ClocksDisagree && !o.redundant:
