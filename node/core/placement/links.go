@@ -43,8 +43,8 @@ func (p *Paths) addressHosts(addresses []string) (out []host) {
 				h.live = append(h.live, node)
 			}
 		}
-		silent, hasSession := p.silentLinks(ip, h.live, reports)
-		h.hasRemoteSession = hasSession
+		h.hasRemoteSession = slices.ContainsFunc(h.live, func(node string) bool { return p.holdsWithRemoteSession(node, ip) })
+		silent := p.silentLinks(ip, h.live, reports, h.hasRemoteSession)
 		for _, node := range h.live {
 			if !slices.Contains(silent, node) && !p.portBlocked(node, reports) {
 				h.using = append(h.using, node)
@@ -55,23 +55,27 @@ func (p *Paths) addressHosts(addresses []string) (out []host) {
 	return out
 }
 
+// holdsWithRemoteSession reports whether node holds an address, and has a session on it from another address
+// than its own.
+func (p *Paths) holdsWithRemoteSession(node, ip string) bool {
+	l := p.view.Leases[node]
+	return HoldsAddress(l, ip) &&
+		slices.ContainsFunc(l.Sessions, func(s api.Session) bool { return ipOf(s.Local) == ip && !p.isLocal(node, &s) })
+}
+
 // silentLinks returns those of the linked nodes whose link for an address seems to forward nothing. If
 // probes fail, the holder of the address is to blame, unless another node or a host still reaches it.
 // The probes of one node count only if that node reaches a host, because its own link may be the silent one. Two such
 // nodes outweigh a session, which may come from a guest with its own address behind the holder's bridge.
-// hasSession reports whether the holder has a session from another address than its own.
-func (p *Paths) silentLinks(ip string, linked []string, reports map[string]LinkReport) (silent []string, hasSession bool) {
+// hasSession is set if the holder has a remote session.
+func (p *Paths) silentLinks(ip string, linked []string, reports map[string]LinkReport, hasSession bool) []string {
 	var holders, unanswered []string
 	reached := false
 	for _, node := range linked {
-		l := p.view.Leases[node]
 		answered, probed := reports[node].Probes[ip]
 		switch {
-		case HoldsAddress(l, ip):
+		case HoldsAddress(p.view.Leases[node], ip):
 			holders = append(holders, node)
-			hasSession = hasSession || slices.ContainsFunc(l.Sessions, func(s api.Session) bool {
-				return ipOf(s.Local) == ip && !p.isLocal(node, &s)
-			})
 		case answered:
 			reached = true
 		case probed:
@@ -81,13 +85,13 @@ func (p *Paths) silentLinks(ip string, linked []string, reports map[string]LinkR
 	witnesses := slices.DeleteFunc(slices.Clone(unanswered), func(node string) bool { return !slices.Contains(reports[node].ReachesHosts, ip) })
 	switch {
 	case len(holders) == 0 || len(unanswered) == 0:
-		return nil, hasSession
+		return nil
 	case reached || hasSession && len(witnesses) < 2:
-		return unanswered, hasSession
+		return unanswered
 	case len(unanswered) == 1 && len(witnesses) == 0:
-		return nil, hasSession
+		return nil
 	}
-	return holders, hasSession
+	return holders
 }
 
 // HoldsAddress reports whether a node has reported that it holds a floating address.

@@ -90,19 +90,25 @@ func (h *host) misses(primary string) bool {
 	return h.seeks && !slices.Contains(h.live, primary)
 }
 
+// FloatingPortals returns the set of the addresses that have the takeover mode serve.
+func FloatingPortals(nodes *members.State) map[string]bool {
+	out := map[string]bool{}
+	for _, r := range nodes.Members {
+		for ip, mode := range r.Takeover {
+			if mode == members.TakeoverServe {
+				out[ip] = true
+			}
+		}
+	}
+	return out
+}
+
 // NewPaths returns the paths in a view. It uses only the view's Storage, Members and Leases.
 func NewPaths(view *status.NodeInput) *Paths {
 	p := &Paths{view: view, logins: map[string]map[string][]login{}, luns: map[string][]*storage.LUN{},
-		floating: map[string]bool{}, hosts: map[string][]host{}, assigned: map[string]int{}}
+		floating: FloatingPortals(view.Members), hosts: map[string][]host{}, assigned: map[string]int{}}
 	for ip := range view.Storage.Addresses {
 		p.floating[ip] = true
-	}
-	for _, r := range view.Members.Members {
-		for ip, mode := range r.Takeover {
-			if mode == members.TakeoverServe {
-				p.floating[ip] = true
-			}
-		}
 	}
 	for _, node := range slices.Sorted(maps.Keys(view.Leases)) {
 		if l := view.Leases[node]; l.Left > 0 {

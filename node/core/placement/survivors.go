@@ -36,8 +36,6 @@ type admittedChange struct {
 	at     env.Boot
 }
 
-type delay struct{ first, last env.Boot }
-
 // Check returns an error if the change of a volume's configuration to next must wait. The replica then
 // repeats its request. running reports whether a node may be running.
 func (s *SurvivorGuard) Check(now env.Boot, st *storage.State, next *replica.Config, running func(node string) bool) error {
@@ -79,12 +77,10 @@ func (s *SurvivorGuard) wait(now env.Boot, st *storage.State, g *storage.Group, 
 	}), func(n string) bool { return !running(n) })
 
 	if len(common) > 0 && !slices.ContainsFunc(common, next.InSync) {
-		d, known := s.delays[g.Addresses[0]]
-		if !known {
-			d.first = now
-		}
-		s.delays[g.Addresses[0]] = delay{d.first, now}
-		if now.Sub(d.first) < SurvivorDelay {
+		d := s.delays[g.Addresses[0]]
+		age := d.extend(now, requestMemory)
+		s.delays[g.Addresses[0]] = d
+		if age < SurvivorDelay {
 			return true
 		}
 	}

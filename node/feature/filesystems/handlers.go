@@ -6,7 +6,6 @@ import (
 	"errors"
 	"maps"
 	"slices"
-	"strings"
 
 	"github.com/google/uuid"
 
@@ -110,7 +109,7 @@ func (f *filesystems) show(name string, warnings ...string) (out api.ManagedFile
 		return out, err
 	}
 	out = r.describe(name, f.observe(f.Table.Leases()))
-	out.Warning = strings.Join(slices.DeleteFunc(warnings, func(w string) bool { return w == "" }), "; ")
+	out.Warning = advice.JoinWarnings(warnings...)
 	return out, nil
 }
 

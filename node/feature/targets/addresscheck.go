@@ -18,6 +18,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
 	"github.com/blockhouse-san/blockhouse/node/core/localnode"
+	"github.com/blockhouse-san/blockhouse/node/core/placement"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
 )
 
@@ -76,7 +77,7 @@ func (q addressCheck) run(ctx context.Context) addressProbe {
 // checkAddress returns an error if an address is in use, or if no storage node could take it. The
 // warning names the nodes that could not.
 func (ex *exports) checkAddress(ctx context.Context, view *status.NodeInput, ip string) (warning string, err error) {
-	if view.Storage.Addresses[ip] != nil || floatingPortals(view.Members)[ip] {
+	if view.Storage.Addresses[ip] != nil || placement.FloatingPortals(view.Members)[ip] {
 		return "", nil // targets may share an address
 	}
 	var user string

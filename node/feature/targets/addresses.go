@@ -233,7 +233,7 @@ func (ex *exports) applyAddresses(ctx context.Context, change *addressChange) (a
 		index = res.Index
 	}
 	ex.recordPortals(ctx)
-	portals := floatingPortals(ex.View(ctx).Members)
+	portals := placement.FloatingPortals(ex.View(ctx).Members)
 	for _, c := range change.binds {
 		c.IfPortal = portals[c.Address]
 		res, err := ex.Apply(ctx, c)
@@ -251,8 +251,7 @@ func (ex *exports) applyAddresses(ctx context.Context, change *addressChange) (a
 	})
 	warning := ex.awaitAddresses(ctx, change.iqn)
 	t, err := status.Target(ex.View(ctx), change.iqn)
-	warnings := slices.DeleteFunc(append(change.warnings, warning), func(w string) bool { return w == "" })
-	t.Warning = strings.Join(warnings, "; ")
+	t.Warning = advice.JoinWarnings(append(change.warnings, warning)...)
 	return t, err
 }
 
@@ -352,19 +351,6 @@ func addressHolders(p *status.View) map[string]api.Portal {
 			x.Node = r.Name
 			if x.From == "takeover" && rank(x) >= rank(out[x.Address]) {
 				out[x.Address] = x
-			}
-		}
-	}
-	return out
-}
-
-// floatingPortals returns the set of the addresses that have the takeover mode serve.
-func floatingPortals(nodes *members.State) map[string]bool {
-	out := map[string]bool{}
-	for _, r := range nodes.Members {
-		for ip, mode := range r.Takeover {
-			if mode == members.TakeoverServe {
-				out[ip] = true
 			}
 		}
 	}

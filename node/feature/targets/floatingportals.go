@@ -23,7 +23,7 @@ import (
 func (ex *exports) recordPortals(ctx context.Context) {
 	var changes []fsm.Command
 	ex.Cluster().Read(func(v machines.View) {
-		changes = portalChanges(v.Storage.Shared(), floatingPortals(v.Members.State()), v.Storage.HasReservations)
+		changes = portalChanges(v.Storage.Shared(), placement.FloatingPortals(v.Members.State()), v.Storage.HasReservations)
 	})
 	changes = append(changes, sessionBindings(ex.Storage(), ex.Table.Leases())...)
 	for _, c := range changes {
