@@ -114,10 +114,15 @@ func (p Policy) IsClosedTop(f File) bool {
 	return f.UID == 0 && a.Equal(p.standard())
 }
 
+// isOtherHidden reports whether gid is a hidden group other than the share's readers and writers.
+func (p Policy) isOtherHidden(gid uint32) bool {
+	return isHidden(gid) && gid != p.readers && gid != p.writers
+}
+
 // HasForeignGroups reports whether a file has the hidden groups of a share with another name.
 func (p Policy) HasForeignGroups(f File) bool {
 	for gid := range f.Access.Groups {
-		if isHidden(gid) && gid != nasconf.CallersGID && gid != p.readers && gid != p.writers {
+		if p.isOtherHidden(gid) && gid != nasconf.CallersGID {
 			return true
 		}
 	}
@@ -148,7 +153,7 @@ func (p Policy) KeepsOut(dir File) bool {
 		passes = passes || rights&Execute != 0 && outside(uid)
 	}
 	for gid, rights := range groupEntries(a, dir.GID) {
-		foreign := gid == nasconf.UsersGID || isHidden(gid) && gid != p.readers && gid != p.writers
+		foreign := gid == nasconf.UsersGID || p.isOtherHidden(gid)
 		passes = passes || rights&Execute != 0 && (foreign || slices.ContainsFunc(p.members[gid], outside))
 	}
 	return !passes

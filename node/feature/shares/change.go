@@ -142,10 +142,14 @@ func (f *shares) edit(ctx context.Context, _ api.Principal, req api.Named[api.Sh
 // adoptFiles asks the file server to give the share's public files its permissions.
 func (f *shares) adoptFiles(ctx context.Context, _ api.Principal, req api.ByName, st *service.State) (api.Share, error) {
 	share, err := find(st.Sharing.Shares, "share", req.Name)
-	if err = cmp.Or(err, f.requireCurrentServers(st, share.Service, "share adopt")); err != nil {
+	if err != nil {
 		return api.Share{}, err
 	}
-	if files := f.queryServers(st)[share.Service].Files; files != nil && !share.Convert && slices.Contains(files.Unconverted, share.Name) {
+	servers, err := f.queryCurrentServers(st, share.Service, "share adopt")
+	if err != nil {
+		return api.Share{}, err
+	}
+	if files := servers[share.Service].Files; files != nil && !share.Convert && slices.Contains(files.Unconverted, share.Name) {
 		return api.Share{}, api.Errorf(api.CodeRefused, advice.Run("share show %s", share.Name),
 			"share %s still has the permissions of release 0.3.0, and must be converted first", share.Name)
 	}

@@ -40,18 +40,25 @@ func (f *shares) checkSupported(st *service.State, c service.ShareChange) error 
 // requireCurrentServers returns an error while the conversion waits, or if the file server of a
 // service was started by release 0.3.0. If name is empty, it checks all services.
 func (f *shares) requireCurrentServers(st *service.State, name, feature string) error {
+	_, err := f.queryCurrentServers(st, name, feature)
+	return err
+}
+
+// queryCurrentServers is like requireCurrentServers, but also returns the status of the file servers.
+func (f *shares) queryCurrentServers(st *service.State, name, feature string) (statuses, error) {
 	if f.conversionWaits(st) {
-		return api.Errorf(api.CodeRefused, advice.Run("upgrade run"),
+		return nil, api.Errorf(api.CodeRefused, advice.Run("upgrade run"),
 			"%s needs the conversion of the shares from release 0.3.0, which waits until the upgrade is completed", feature)
 	}
-	return checkCurrentServers(st, f.queryServers(st), name, feature)
+	servers := f.queryServers(st)
+	return servers, checkCurrentServers(st, servers, name, feature)
 }
 
 func checkCurrentServers(st *service.State, servers statuses, name, feature string) error {
 	for _, x := range st.List() {
 		switch server, reported := servers[x.Name]; {
 		case cmp.Or(name, x.Name) != x.Name:
-		case !reported && x.IsNAS() && runs(x):
+		case isSilent(servers, x):
 			return api.Errorf(api.CodeTimeout, "repeat the command",
 				"%s needs a current file server, but %s has not reported that of service %s", feature, x.Owner.Node, x.Name)
 		case reported && server.Files == nil:

@@ -42,6 +42,12 @@ func statusOn(st *service.State, node string) statuses {
 
 func (f *shares) localStatus() statuses { return statusOn(f.state(), f.Self().Node) }
 
+// isSilent reports whether x is a running file server whose status is missing.
+func isSilent(servers statuses, x *service.Service) bool {
+	_, reported := servers[x.Name]
+	return !reported && x.IsNAS() && runs(x)
+}
+
 // queryServers returns the status of the file servers whose nodes respond.
 func (f *shares) queryServers(st *service.State) statuses {
 	ctx, cancel := context.WithTimeout(f.Context, statusTime)

@@ -22,7 +22,7 @@ func freshID(st *service.State, share nasconf.Share, servers statuses) (string, 
 			"the volume of service %s has the files of an earlier share %s", share.Service, share.Name)
 	case reported && server.Files == nil:
 		return "", nil // a file server of release 0.3.0 would not record the ID, so its successor would refuse the share
-	case !reported && x != nil && x.IsNAS() && runs(x): // the server may be of either release
+	case x != nil && isSilent(servers, x): // the server may be of either release
 		return "", api.Errorf(api.CodeTimeout, "repeat the command",
 			"%s has not reported whether the volume of service %s has the files of an earlier share %s", x.Owner.Node, x.Name, share.Name)
 	}

@@ -68,8 +68,9 @@ func (s *server) applyAccess(ctx context.Context, share nasconf.Share) error {
 	if err != nil {
 		return err
 	}
-	a.unconverted[share.Name] = s.usesGroups(share) && byPrimaryGroup && !share.Convert
-	if !s.usesGroups(share) || a.unconverted[share.Name] {
+	usesGroups := s.usesGroups(share)
+	a.unconverted[share.Name] = usesGroups && byPrimaryGroup && !share.Convert
+	if !usesGroups || a.unconverted[share.Name] {
 		a.records[share.Name] = shareRecord{FreshID: record.FreshID, Adoptions: record.Adoptions, Names: record.Names}
 		delete(a.jobs, share.Name)
 		// A snapshot has the permissions of its time, so the directory above it enforces the present ones.

@@ -30,14 +30,8 @@ func (s *server) noticesOf(share nasconf.Share, state scanState, topErr error) (
 		add("over NFS, the allow list guards only the top directory; give each NFS user an account with the allowed groups, and then run %s",
 			advice.Run("share edit %s --convert", share.Name))
 	}
-	if ids, groups := s.groups.unknownCallers(), share.AllowedGroups(); confines && len(groups) > 0 && len(ids) > 0 {
-		group := "GROUP" // the server does not know the caller's primary group
-		if len(groups) == 1 {
-			group = groups[0]
-		}
-		add("these user IDs have used the service over NFS without an account, and their primary group does not count for the "+
-			"allow list of a converted or new share: %s; to admit one, run %s", listIDs(ids),
-			advice.Run("share user create NAME --uid VALUE --groups %s --no-password", group))
+	if confines {
+		notices = append(notices, s.unknownCallerNotices(share)...)
 	}
 	if s.access.jobs[share.Name] == nil {
 		if other := s.config.SameGroups(share); restricted && other != "" {
@@ -72,6 +66,25 @@ func (s *server) noticesOf(share nasconf.Share, state scanState, topErr error) (
 			"and to a user whose client sends a group of that file as the primary group", state.delay())
 	}
 	return notices
+}
+
+// unknownCallerNotices returns the notice about NFS users without an account, if the share allows a group.
+func (s *server) unknownCallerNotices(share nasconf.Share) []string {
+	groups := share.AllowedGroups()
+	if len(groups) == 0 {
+		return nil
+	}
+	ids := s.groups.unknownCallers()
+	if len(ids) == 0 {
+		return nil
+	}
+	group := "GROUP" // the server does not know the caller's primary group
+	if len(groups) == 1 {
+		group = groups[0]
+	}
+	return []string{fmt.Sprintf("these user IDs have used the service over NFS without an account, and their primary group "+
+		"does not count for the allow list of a converted or new share: %s; to admit one, run %s", listIDs(ids),
+		advice.Run("share user create NAME --uid VALUE --groups %s --no-password", group))}
 }
 
 // listIDs lists the first IDs, and counts the others.
