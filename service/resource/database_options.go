@@ -164,9 +164,14 @@ func (x database) given(r placed) map[string]string {
 }
 
 // mountPoints returns the directories on which a service mounts filesystems.
-func mountPoints(s *service.Spec) (dirs []string) {
+func mountPoints(s *service.Spec) []string {
+	return mountPointsExcept(s, func(placed) bool { return false })
+}
+
+// mountPointsExcept is like mountPoints, but leaves out the resources for which skip returns true.
+func mountPointsExcept(s *service.Spec, skip func(placed) bool) (dirs []string) {
 	for _, r := range ordered(s.Resources, "") {
-		if dir := mountPointOf(r); dir != "" {
+		if dir := mountPointOf(r); dir != "" && !skip(r) {
 			dirs = append(dirs, dir)
 		}
 	}

@@ -35,6 +35,12 @@ func parseMounts(text string) (out []mount) {
 	return out
 }
 
+// coversVolumeOf reports whether an operator has mounted m in the place of the volume of r. The detach of
+// the volume leaves such a filesystem alone.
+func (m mount) coversVolumeOf(r placed) bool {
+	return r.onVolume() && !strings.HasPrefix(sysfs("/sys/dev/block", m.device, "dm/uuid"), "mpath-")
+}
+
 // mountsOn returns the filesystems that are stacked on a directory, the visible one last.
 func mountsOn(dir string) ([]mount, error) {
 	dir = resolved(dir)

@@ -137,14 +137,7 @@ func (j job) dataDirs() []string {
 
 // writableMountPoints returns the mount points of a service without those that are read-only, and
 // therefore always look full.
-func writableMountPoints(s *service.Spec) (dirs []string) {
-	for _, r := range ordered(s.Resources, "") {
-		if dir := mountPointOf(r); dir != "" && !readOnly(r) {
-			dirs = append(dirs, dir)
-		}
-	}
-	return dirs
-}
+func writableMountPoints(s *service.Spec) []string { return mountPointsExcept(s, readOnly) }
 
 // hasFullFilesystem reports whether a filesystem that a database may write to is full.
 func (j job) hasFullFilesystem(ctx context.Context) bool {

@@ -27,8 +27,7 @@ func (m *Machine) Thaw(ctx context.Context, s *service.Spec) {
 		if len(on) == 0 {
 			continue
 		}
-		// As in vacate, a filesystem that an operator has mounted over a volume is left alone.
-		if top := on[len(on)-1]; !r.onVolume() || strings.HasPrefix(sysfs("/sys/dev/block", top.device, "dm/uuid"), "mpath-") {
+		if top := on[len(on)-1]; !top.coversVolumeOf(r) {
 			dirs = append(dirs, top.dir)
 		}
 	}
@@ -66,7 +65,7 @@ func thawable(table []*mountinfo.Info, dirs []string) (out []*mountinfo.Info) {
 	for _, x := range table {
 		first := !seen[mountedDevice(x)]
 		seen[mountedDevice(x)] = true
-		if first && strings.HasPrefix(x.Source, "/dev/") && x.FSType != "gfs2" && x.FSType != "ocfs2" &&
+		if first && strings.HasPrefix(x.Source, "/dev/") && !clusterFilesystem(x.FSType) &&
 			slices.ContainsFunc(dirs, func(dir string) bool { return isUnder(x.Mountpoint, dir) }) {
 			out = append(out, x)
 		}

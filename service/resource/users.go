@@ -44,8 +44,8 @@ func (m *Machine) vacate(ctx context.Context, r placed, hurry bool) (users []pro
 		return nil, err
 	}
 	top := on[len(on)-1]
-	if r.onVolume() && !strings.HasPrefix(sysfs("/sys/dev/block", top.device, "dm/uuid"), "mpath-") {
-		return nil, nil // an operator has mounted something else there, which the detach leaves alone
+	if top.coversVolumeOf(r) {
+		return nil, nil
 	}
 	m.thaw(ctx, top.dir)
 	users = usersOf(top)
