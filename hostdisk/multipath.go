@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/moby/sys/mountinfo"
@@ -299,10 +300,11 @@ func holdersOf(sys, dm string) (out []string) {
 			out = append(out, "/dev/"+filepath.Base(dir))
 		}
 	}
+	mounts := sync.OnceValue(allMounts)
 	for _, dir := range glob(sys, "loop*") {
 		// The kubelet's loop devices use a bind mount of the device file.
 		file := readTrimmed(dir, "loop/backing_file")
-		if filepath.Base(file) == dm || slices.ContainsFunc(allMounts(), func(m *mountinfo.Info) bool {
+		if filepath.Base(file) == dm || slices.ContainsFunc(mounts(), func(m *mountinfo.Info) bool {
 			return m.Mountpoint == file && m.Root == "/"+dm
 		}) {
 			out = append(out, "/dev/"+filepath.Base(dir))
