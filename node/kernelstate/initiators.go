@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/blockhouse-san/blockhouse/internal/diskclaim"
 	"github.com/blockhouse-san/blockhouse/internal/openiscsi"
 	"github.com/blockhouse-san/blockhouse/iscsi"
 )
@@ -48,7 +49,7 @@ func Logins(root string) (out []Login, err error) {
 // isBlockhouse reports whether the vendor file of a SCSI device belongs to a Blockhouse LUN.
 func isBlockhouse(vendorFile string) bool {
 	b, err := os.ReadFile(vendorFile)
-	return err == nil && strings.TrimSpace(string(b)) == vendor
+	return err == nil && strings.TrimSpace(string(b)) == diskclaim.Vendor
 }
 
 // readLogin reads a session's directory in sysfs. A name that the driver does not provide is "".

@@ -30,9 +30,6 @@ func (p *Proof) Clean() string {
 	return "verified clean: no " + strings.Join(p.Checked, ", no ")
 }
 
-// vendor is the INQUIRY vendor ID of Blockhouse LUNs, which the kernel pads to 8 bytes.
-const vendor = "BLKHOUSE"
-
 // VerifyKernelClean checks the kernel state under root, which is "/" except in tests. The set names
 // contains the cluster's targets and imported WWIDs. An unreadable file is an error, because state that cannot be
 // inspected is not proved clean.
@@ -125,8 +122,7 @@ func leftoverDisks(root string, wwids map[string]bool) ([]string, error) {
 	}
 	ours := map[string]bool{}
 	for _, e := range es {
-		b, err := os.ReadFile(filepath.Join(blocks, e.Name(), "device/vendor"))
-		if err == nil && strings.TrimSpace(string(b)) == vendor {
+		if isBlockhouse(filepath.Join(blocks, e.Name(), "device/vendor")) {
 			ours[e.Name()] = true
 		}
 	}
