@@ -250,7 +250,15 @@ func (a *App) fsckRun(ctx context.Context, name, target string, d disk.Device, m
 
 // preenFirst decides whether an unattended run continues. If not, it returns the exit status and true.
 func (a *App) preenFirst(name, target string, d disk.Device, force, quiet bool) (int, bool) {
-	clean, proto, err := looksClean(d)
+	var proto string
+	var clean bool
+	f, err := fs.Open(d)
+	if err == nil {
+		proto = ondisk.CString(f.Super.LockProto[:])
+	}
+	if err == nil && !force {
+		clean, err = journalsAreClean(f)
+	}
 	state := "a dirty journal"
 	if err != nil {
 		state = "damage (" + err.Error() + ")"
@@ -261,7 +269,7 @@ func (a *App) preenFirst(name, target string, d disk.Device, force, quiet bool) 
 			"so -a and -p do not repair it; use -y once no node runs a check\n", name, target)
 		return fsckUncorrected, true
 	case force, errors.Is(err, fsck.ErrShort), proto == "" && err != nil:
-	case clean:
+	case clean && !strings.HasPrefix(proto, blockedPrefix):
 		if !quiet {
 			fmt.Fprintf(a.Out, "%s: clean.\n", target)
 		}
@@ -326,35 +334,29 @@ func summary(r fsck.Result) string {
 	return strings.Join(parts, ", ")
 }
 
-// looksClean reports whether all journals are clean and fsck.gfs2 has not blocked mounts. It also
-// returns the lock protocol.
-func looksClean(d disk.Device) (bool, string, error) {
-	f, err := fs.Open(d)
-	if err != nil {
-		return false, "", err
-	}
-	proto := ondisk.CString(f.Super.LockProto[:])
+// journalsAreClean reports whether all journals are clean.
+func journalsAreClean(f *fs.FS) (bool, error) {
 	rgs, err := f.RGs()
 	if err != nil {
-		return false, proto, err
+		return false, err
 	}
 	if fs.End(rgs) > f.Blocks() {
-		return false, proto, fsck.ErrShort // the full check reports how much is missing
+		return false, fsck.ErrShort // the full check reports how much is missing
 	}
 	n, err := f.Journals()
 	if err != nil {
-		return false, proto, err
+		return false, err
 	}
 	for i := range n {
 		j, err := journal.Open(f, i)
 		if err != nil {
-			return false, proto, err
+			return false, err
 		}
 		if h, err := j.Head(); err != nil || !h.Clean() {
-			return false, proto, err
+			return false, err
 		}
 	}
-	return !strings.HasPrefix(proto, blockedPrefix), proto, nil
+	return true, nil
 }
 
 // fsckBar shows the progress and remaining time of a pass on a terminal.

@@ -155,12 +155,16 @@ func (x *resizing) reduce(c *groups.Change, v *meta.LV, to uint64) error {
 	}
 	// The size of a GFS2 filesystem may be recorded in the part that is cut off, so read it first.
 	data := c.Data(v)
-	kind, needs, probeErr := disk.FilesystemSize(data, data.Size())
+	var kind string
+	var needs uint64
+	var probeErr error
+	if x.opt("fs") != "ignore" {
+		kind, needs, probeErr = disk.FilesystemSize(data, data.Size())
+	}
 	if err := cmp.Or(g.Reduce(v, to), x.checkUnused(c.Group, v, helpVolume(c.Name, v.Name))); err != nil {
 		return err
 	}
 	switch {
-	case x.opt("fs") == "ignore":
 	case probeErr != nil:
 		return fmt.Errorf("check %s/%s for a filesystem: %w\nnext: add --fs ignore if its data is no longer needed",
 			c.Name, v.Name, probeErr)

@@ -117,9 +117,15 @@ const maxAlignment = 16 << 20
 // all mounts.
 var lockProtos = []string{"lock_dlm", "lock_nolock", "fsck_dlm", "fsck_nolock"}
 
+// lockProto returns the lock protocol, and reports whether it is one that blocks mounts.
+func (c *checker) lockProto() (proto string, blocks bool) {
+	proto = ondisk.CString(c.f.Super.LockProto[:])
+	return proto, strings.HasPrefix(proto, "fsck_")
+}
+
 // checkLockProto reports the lock protocol that an interrupted fsck.gfs2 has left.
 func (c *checker) checkLockProto() error {
-	if proto := ondisk.CString(c.f.Super.LockProto[:]); strings.HasPrefix(proto, "fsck_") {
+	if proto, blocks := c.lockProto(); blocks {
 		c.problem("An interrupted fsck.gfs2 has left the lock protocol %q, which blocks mounts: restoring it", proto)
 	}
 	return nil
@@ -128,10 +134,10 @@ func (c *checker) checkLockProto() error {
 // unblockMounts restores that lock protocol on the device. It is the last step of a repair, so that
 // no node mounts a half-repaired filesystem.
 func (c *checker) unblockMounts(dev journal.Device) error {
-	sb := c.f.Super
-	if !strings.HasPrefix(ondisk.CString(sb.LockProto[:]), "fsck_") {
+	if _, blocks := c.lockProto(); !blocks {
 		return nil
 	}
+	sb := c.f.Super
 	copy(sb.LockProto[:], "lock_")
 	b, err := c.block(c.g.SBBlock())
 	if err == nil {
