@@ -50,7 +50,6 @@ func (h memberAdapter) LeaseLeft() time.Duration                     { return h.
 func (h memberAdapter) Go(f func())                                  { h.m.wg.Go(f) }
 func (h memberAdapter) Event(kind, text string, data map[string]any) { h.m.event(kind, text, data) }
 
-func (h memberAdapter) BootID() string                { return h.m.d.bootID }
 func (h memberAdapter) ControlIncarnation() uint64    { return h.m.d.incarnation }
 func (h memberAdapter) Advertised() members.Addresses { return h.m.advertised() }
 func (h memberAdapter) Guard() *httpapi.Guard         { return h.m.guard }

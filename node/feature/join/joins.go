@@ -20,8 +20,6 @@ import (
 
 // Member is the view that Joins has of the control process in which it runs.
 type Member interface {
-	// BootID returns the boot ID of the running kernel.
-	BootID() string
 	// ControlIncarnation returns the incarnation of the control process.
 	ControlIncarnation() uint64
 	// Advertised returns the addresses at which other nodes reach this node.

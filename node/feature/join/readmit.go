@@ -94,7 +94,7 @@ func (jo *Joins) askAdmission() error {
 // request.
 func (jo *Joins) inspectSelf() admission {
 	id := jo.Identity.Get()
-	return inspect(jo.Config, id.Node, id.Incarnation, jo.member.BootID(), jo.targets())
+	return inspect(jo.Config, id.Node, id.Incarnation, jo.Boot, jo.targets())
 }
 
 // targets returns the IQNs of the targets to which this node must have no session, and the imported

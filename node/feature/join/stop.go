@@ -111,7 +111,7 @@ func (jo *Joins) Stop(ctx context.Context, endsQuorum bool) error {
 // stopping returns the request of the first step.
 func (jo *Joins) stopping() stopping {
 	id := jo.Identity.Get()
-	return stopping{Node: id.Node, Incarnation: id.Incarnation, BootID: jo.member.BootID(),
+	return stopping{Node: id.Node, Incarnation: id.Incarnation, BootID: jo.Boot,
 		Control: jo.member.ControlIncarnation()}
 }
 
