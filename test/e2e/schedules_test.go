@@ -17,15 +17,11 @@ import (
 )
 
 // awaitSchedule waits until a schedule meets a condition, and returns the schedule.
-func awaitSchedule(t *testing.T, c *cluster.Cluster, at *cluster.Node, name, what string, ok func(api.Schedule) bool) (
-	s api.Schedule) {
+func awaitSchedule(t *testing.T, c *cluster.Cluster, at *cluster.Node, name, what string, ok func(api.Schedule) bool) api.Schedule {
 	t.Helper()
-	c.Wait(what, 3*time.Minute, func() (bool, string) {
-		var err error
-		s, err = api.Get[api.Schedule](t.Context(), at.API(), api.PathSchedules+"/"+name)
-		return err == nil && ok(s), fmt.Sprint(err, cluster.JSON(s))
-	})
-	return s
+	return cluster.Await(c, what, 3*time.Minute, func() (api.Schedule, error) {
+		return api.Get[api.Schedule](t.Context(), at.API(), api.PathSchedules+"/"+name)
+	}, ok)
 }
 
 func runEnded(number uint64) func(api.Schedule) bool {

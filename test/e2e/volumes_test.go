@@ -20,16 +20,11 @@ import (
 
 // waitVolume waits until ok accepts a volume's state, and returns the volume.
 func waitVolume(ctx context.Context, t *testing.T, c *cluster.Cluster, a *api.Client, name, what string,
-	ok func(v *api.Volume) bool) (v api.Volume) {
+	ok func(v *api.Volume) bool) api.Volume {
 	t.Helper()
-	c.Wait(what, 60*time.Second, func() (bool, string) {
-		var err error
-		if v, err = api.Get[api.Volume](ctx, a, api.PathVolumes+"/"+name); err != nil {
-			return false, err.Error()
-		}
-		return ok(&v), cluster.JSON(v)
-	})
-	return v
+	return cluster.Await(c, what, 60*time.Second,
+		func() (api.Volume, error) { return api.Get[api.Volume](ctx, a, api.PathVolumes+"/"+name) },
+		func(v api.Volume) bool { return ok(&v) })
 }
 
 // TestScrubRepairsBothReplicas checks that a scrub finds flipped bits on either disk and repairs them

@@ -13,14 +13,9 @@ import (
 )
 
 // await waits until the document at path meets a condition, and returns the document.
-func await[T any](t *testing.T, c *inprocess.Cluster, path, what string, ok func(T) bool) (v T) {
+func await[T any](t *testing.T, c *inprocess.Cluster, path, what string, ok func(T) bool) T {
 	t.Helper()
-	c.Wait(what, time.Minute, func() (bool, string) {
-		var err error
-		v, err = api.Get[T](t.Context(), c.Leader().API(), path)
-		return err == nil && ok(v), fmt.Sprint(err, cluster.JSON(v))
-	})
-	return v
+	return cluster.Await(c.Cluster, what, time.Minute, func() (T, error) { return api.Get[T](t.Context(), c.Leader().API(), path) }, ok)
 }
 
 // TestSkippedTimeDoesNotExtendTheLeaseOfAWorker kills a control process, whose worker must then stop

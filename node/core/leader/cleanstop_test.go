@@ -15,6 +15,17 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/core/localnode/localnodetest"
 )
 
+// leadThreeNodes returns the leader n1 of a cluster with the simulated members n2 and n3, and its clock.
+func leadThreeNodes(t *testing.T) (*Leader, *env.Manual) {
+	t.Helper()
+	clock := env.NewManual(env.Boot(time.Hour))
+	h := localnodetest.Lead(t, t.TempDir(), clock)
+	localnodetest.Populate(t, h.Raft, "n2", "n3")
+	m := New(t.Context(), Deps{Base: h.Base(), Raft: h.Raft, Table: lease.NewTable(detect.Default(time.Second), clock)})
+	m.Table.Lead()
+	return m, clock
+}
+
 // A node that is stopping cleanly is not power-cycled while it proves that it holds no resources. A
 // node that provides no proof is power-cycled.
 func TestCleanStopIsNotPowerFenced(t *testing.T) {
@@ -61,11 +72,7 @@ func TestCleanStopIsNotPowerFenced(t *testing.T) {
 // before it does.
 func TestStoppedNodeIsNotReportedAsRunning(t *testing.T) {
 	t.Parallel()
-	clock := env.NewManual(env.Boot(time.Hour))
-	h := localnodetest.Lead(t, t.TempDir(), clock)
-	localnodetest.Populate(t, h.Raft, "n2", "n3")
-	m := New(t.Context(), Deps{Base: h.Base(), Raft: h.Raft, Table: lease.NewTable(detect.Default(time.Second), clock)})
-	m.Table.Lead()
+	m, _ := leadThreeNodes(t)
 	for _, n := range []string{"n2", "n3"} {
 		m.Table.RecordRenewal(lease.Renewal{Node: n, Incarnation: 1, BootID: "b"}, 1, nil)
 	}
@@ -83,11 +90,8 @@ func TestStoppedNodeIsNotReportedAsRunning(t *testing.T) {
 
 func TestReadmittedNodeIsNotStopping(t *testing.T) {
 	t.Parallel()
-	clock, now := env.NewManual(env.Boot(time.Hour)), time.Unix(1e9, 0)
-	h := localnodetest.Lead(t, t.TempDir(), clock)
-	localnodetest.Populate(t, h.Raft, "n2", "n3")
-	m := New(t.Context(), Deps{Base: h.Base(), Raft: h.Raft, Table: lease.NewTable(detect.Default(time.Second), clock)})
-	m.Table.Lead()
+	m, clock := leadThreeNodes(t)
+	now := time.Unix(1e9, 0)
 	m.Drain("n2")
 	m.Drain("n3")
 	rec, _ := m.Record("n2")
@@ -95,9 +99,9 @@ func TestReadmittedNodeIsNotStopping(t *testing.T) {
 		t.Fatal(err)
 	}
 	rec, _ = m.Record("n2")
-	localnodetest.Must(t, h.Raft, fencing.Fenced{Now: now, Node: "n2", Epoch: rec.EvictEpoch,
+	localnodetest.Must(t, m.Raft, fencing.Fenced{Now: now, Node: "n2", Epoch: rec.EvictEpoch,
 		Evidence: fencing.Evidence{Method: fencing.Manual, Operator: "root", Reason: "it is off"}})
-	localnodetest.Must(t, h.Raft, members.Admit{Now: now, Node: "n2", From: rec.Incarnation, BootID: "next"})
+	localnodetest.Must(t, m.Raft, members.Admit{Now: now, Node: "n2", From: rec.Incarnation, BootID: "next"})
 	if got := m.Stopping(); got["n2"] || !got["n3"] {
 		t.Errorf("after the admission of n2, the stopping nodes are %v, want only n3", got)
 	}

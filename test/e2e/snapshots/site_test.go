@@ -134,18 +134,13 @@ func admJSON[T any](s *site, line string) (doc T) {
 }
 
 // await reads a path of the API until ok accepts the document.
-func await[T any](s *site, what, path string, ok func(T) bool) (doc T) {
+func await[T any](s *site, what, path string, ok func(T) bool) T {
 	s.t.Helper()
-	s.Wait(what, patience, func() (bool, string) {
+	return cluster.Await(s.Cluster, what, patience, func() (T, error) {
 		ctx, cancel := context.WithTimeout(s.t.Context(), 10*time.Second)
 		defer cancel()
-		var err error
-		if doc, err = api.Get[T](ctx, s.node().API(), path); err != nil {
-			return false, err.Error()
-		}
-		return ok(doc), cluster.JSON(doc)
-	})
-	return doc
+		return api.Get[T](ctx, s.node().API(), path)
+	}, ok)
 }
 
 // createVolume creates and exports a volume, and waits until its replicas are in sync.
