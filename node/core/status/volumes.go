@@ -8,7 +8,6 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/block/integrity"
-	"github.com/blockhouse-san/blockhouse/block/replica"
 	"github.com/blockhouse-san/blockhouse/block/replica/core"
 	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/internal/nasconf"
@@ -338,10 +337,8 @@ func downAdvice(p View, v *api.Volume) (code api.ProblemCode, action, command st
 	if v.Next != "" {
 		return api.ProblemVolumeFailingOver, "wait a few seconds for " + v.Next + " to take over", command
 	}
-	var c *replica.Config
-	var lastResort string
-	if rec := p.Storage.Volumes[v.UUID]; rec != nil {
-		c, lastResort = &rec.Config, lastResortAdvice(&p.RelocationInput, rec)
+	rec := p.Storage.Volumes[v.UUID]
+	if rec != nil {
 		if a, cmd := SuspendedAdvice(&p.ReplicaInput, rec); a != "" {
 			return api.ProblemVolumeSuspended, a, cmd
 		}
@@ -355,15 +352,24 @@ func downAdvice(p View, v *api.Volume) (code api.ProblemCode, action, command st
 	case r == nil:
 		action, command = "join a machine that has the data disk of "+v.Primary+", or choose another source; to delete the volume, run "+
 			advice.Run("node replace %s --give-up %s", v.Primary, v.Name), recovery.ListCommand(v.Name)
-	case c != nil && len(c.ISR) > 1:
-		action = "bring one of the nodes with an in-sync replica back online (" + strings.Join(c.ISR, ", ") + ")" + lastResort
-	case c != nil && len(v.Replicas) > 1, lastResort != "":
-		action = "bring " + v.Primary + " back online, because only its replica is known to have all the data" +
-			cmp.Or(lastResort, permanentLossAdvice(v.Primary))
 	default:
-		action = "bring " + v.Primary + " back online, because no other node has the data" + permanentLossAdvice(v.Primary)
+		action = bringBackAdvice(&p.RelocationInput, v, rec)
 	}
 	return api.ProblemVolumeDown, action, command
+}
+
+// bringBackAdvice returns the advice for a volume whose primary is an inactive member. The record rec may be nil.
+func bringBackAdvice(p *RelocationInput, v *api.Volume, rec *storage.Volume) string {
+	if rec != nil {
+		switch lastResort := lastResortAdvice(p, rec); {
+		case len(rec.Config.ISR) > 1:
+			return "bring one of the nodes with an in-sync replica back online (" + strings.Join(rec.Config.ISR, ", ") + ")" + lastResort
+		case len(v.Replicas) > 1, lastResort != "":
+			return "bring " + v.Primary + " back online, because only its replica is known to have all the data" +
+				cmp.Or(lastResort, permanentLossAdvice(v.Primary))
+		}
+	}
+	return "bring " + v.Primary + " back online, because no other node has the data" + permanentLossAdvice(v.Primary)
 }
 
 // restoredAdvice returns the advice for establishing the authoritative replica of a restored
