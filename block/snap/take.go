@@ -112,21 +112,20 @@ func (d *Device) Commit(ctx context.Context, id uint64, size int64) error {
 
 // SetLabel durably stores a text of the caller with a snapshot.
 func (d *Device) SetLabel(id uint64, label string) error {
-	return d.update(func(c *chain) error {
-		i, err := c.find(id, complete)
-		if err == nil {
-			c.Layers[i].Label = label
-		}
-		return err
-	})
+	return d.updateComplete(id, func(l *layer) { l.Label = label })
 }
 
 // SetDiffers durably records whether a snapshot is known to differ from that of another replica.
 func (d *Device) SetDiffers(id uint64, differs bool) error {
+	return d.updateComplete(id, func(l *layer) { l.Differs = differs })
+}
+
+// updateComplete durably changes the record of a complete snapshot.
+func (d *Device) updateComplete(id uint64, change func(*layer)) error {
 	return d.update(func(c *chain) error {
 		i, err := c.find(id, complete)
 		if err == nil {
-			c.Layers[i].Differs = differs
+			change(&c.Layers[i])
 		}
 		return err
 	})
