@@ -7,18 +7,15 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/env"
 )
 
-const (
-	// settleLimit is the default duration of a replica lease. A peer that is silent for longer has failed.
-	settleLimit = 2 * time.Second
-	settlePoll  = 5 * time.Millisecond
-)
+const settlePoll = 5 * time.Millisecond
 
 // CloseSettled is like Close, but leaves no extent to compare. It first waits until this replica and its secondaries
 // know that the writes so far are committed. That takes a primary one round trip, a secondary at most one beacon
-// interval, and never longer than settleLimit.
+// interval, and never longer than the default lease, because a peer that is silent for longer has failed.
 func (v *Volume) CloseSettled() error {
 	var s core.Settling
-	for end := v.o.Clock.Now().Add(settleLimit); v.o.Clock.Now() < end; {
+	limit := core.Options{}.WithDefaults().TTL
+	for end := v.o.Clock.Now().Add(limit); v.o.Clock.Now() < end; {
 		settled := false
 		v.event(func(now env.Boot) {
 			settled = v.mu.m.Settle(&s, now)

@@ -53,8 +53,7 @@ func (c Metadata) Readable() bool { return c.Error == "" || c.Discarded() }
 // Overruled reports whether the replica on node is complete although the record lists it as new. A forced promotion
 // records all other replicas as new, but each keeps its data until its resync begins.
 func (c Metadata) Overruled(node string, record *core.Config) bool {
-	o := record.Other(node)
-	return o != nil && o.State == core.NewCopy && c.Readable() && c.Config.InSync(node)
+	return record.IsNew(node) && c.Readable() && c.Config.InSync(node)
 }
 
 // Verdict names the authoritative replica of a restored volume, or states what the decision is

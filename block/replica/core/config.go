@@ -42,6 +42,12 @@ type Other struct {
 // this state until it is in sync.
 const NewCopy = "new"
 
+// IsNew reports whether the replica on node has the state NewCopy.
+func (c *Config) IsNew(node string) bool {
+	o := c.Other(node)
+	return o != nil && o.State == NewCopy
+}
+
 // InSync reports whether node is in the in-sync set.
 func (c *Config) InSync(node string) bool { return slices.Contains(c.ISR, node) }
 

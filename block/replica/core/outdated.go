@@ -9,31 +9,25 @@ package core
 // which t has locked. ok is false if the store could not handle an offer. It does not call then if the
 // term has ended.
 func (m *Member) offerOutdated(t *task, blocks []Range, then func(ok bool)) {
-	left, all := 1, true
-	done := func(ok bool) {
-		all = all && ok
-		if left--; left == 0 && !t.canceled {
-			then(all)
-		}
-	}
+	steps := newCountdown(t, then)
 	for _, p := range m.peers {
 		if p.mode != following && p.mode != joining {
 			continue
 		}
 		for _, x := range blocks {
-			left++
+			steps.add()
 			m.sendRequest(p, Message{Type: MsgAsk, Kind: Read, Off: x.Off, Len: x.Len}, func(a *Message) {
 				switch {
 				case t.canceled:
 				case a == nil || a.Err != "":
-					done(true)
+					steps.done(true)
 				default:
-					m.runAction(Action{Kind: Offer, Off: x.Off, Len: x.Len, Data: a.Data}, func(r Result) { done(r.Err == nil) })
+					m.runAction(Action{Kind: Offer, Off: x.Off, Len: x.Len, Data: a.Data}, func(r Result) { steps.done(r.Err == nil) })
 				}
 			})
 		}
 	}
-	done(true)
+	steps.done(true)
 }
 
 // fetchEach is like fetch. If byBlock is set and no replica can read all of x, it tries each block,

@@ -336,23 +336,17 @@ func (m *Member) markDirtyForAbsent(rs []Range, then func(ok bool)) {
 
 // pushRepairs overwrites the incorrect ranges of the other replicas with the local data.
 func (m *Member) pushRepairs(t *task, copies []replicaDigests, p *repairPlan, then func(ok bool)) {
-	left, all := 1, true
-	done := func(ok bool) {
-		all = all && ok
-		if left--; left == 0 && !t.canceled {
-			then(all)
-		}
-	}
+	steps := newCountdown(t, then)
 	for k, rs := range p.push {
 		if len(rs) > 0 {
-			left++
+			steps.add()
 			m.transfer(copies[k].p, t, rs, func(n int64, ok bool) {
 				copies[k].p.repaired += n
-				done(ok)
+				steps.done(ok)
 			})
 		}
 	}
-	done(true)
+	steps.done(true)
 }
 
 // syncRangeOnAll makes the range x of every replica in the effective set equal to the local

@@ -7,7 +7,6 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/blockhouse-san/blockhouse/api"
-	"github.com/blockhouse-san/blockhouse/block/replica/core"
 	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/internal/clusterformat"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
@@ -82,7 +81,7 @@ func (m *Recovery) recordUnrecorded(ctx context.Context, v *storage.Volume, node
 	if !ok || slices.Contains(recovery.Recorded(&v.Config, seen[v.Config.UUID]), node) {
 		return nil, nil
 	}
-	if own := found.Config.Other(node); own != nil && own.State == core.NewCopy {
+	if found.Config.IsNew(node) {
 		return nil, api.Errorf(api.CodeRefused, advice.Run("volume status %s", v.Name),
 			"force-promote volume %s: the unlisted replica on %s never completed its initial sync, so hosts would read zeros", v.Name, node)
 	}

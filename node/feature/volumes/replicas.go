@@ -11,7 +11,6 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/block/replica"
-	"github.com/blockhouse-san/blockhouse/block/replica/core"
 	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
@@ -151,7 +150,7 @@ func (m *Replicas) approveReplacement(ctx context.Context, v *storage.Volume, ol
 // unfinishedReplacement returns the node whose replica the replica on node is meant to replace, if
 // the replica on node has never been in sync. Otherwise it returns "".
 func unfinishedReplacement(v *storage.Volume, node string) string {
-	if o := v.Config.Other(node); o == nil || o.State != core.NewCopy {
+	if !v.Config.IsNew(node) {
 		return ""
 	}
 	return placement.ReplacedBy(v, node)
