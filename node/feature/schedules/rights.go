@@ -3,7 +3,6 @@ package schedules
 import (
 	"crypto/rand"
 	"encoding/json"
-	"fmt"
 	"maps"
 	"slices"
 	"strings"
@@ -129,12 +128,8 @@ func expiredByNextRun(state *storage.State, schedule string, rec *record) (names
 
 // abridge sorts names, and lists the first of them.
 func abridge(names []string) string {
-	const shown = 10
 	slices.Sort(names)
-	if len(names) <= shown {
-		return strings.Join(names, ", ")
-	}
-	return fmt.Sprintf("%s and %d more", strings.Join(names[:shown], ", "), len(names)-shown)
+	return advice.Abridge(names, 10)
 }
 
 // confine returns the job of a request, in which a selector that names no tenant is limited to the

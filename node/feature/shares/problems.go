@@ -2,11 +2,9 @@ package shares
 
 import (
 	"context"
-	"fmt"
 	"maps"
 	"net/netip"
 	"slices"
-	"strings"
 	"sync/atomic"
 	"time"
 
@@ -91,12 +89,7 @@ func reportOf(servers statuses) nodeReport {
 }
 
 // nameSome lists the first names, and counts the others.
-func nameSome(names []string) string {
-	if len(names) > namedItems {
-		return fmt.Sprintf("%s and %d more", strings.Join(names[:namedItems], ", "), len(names)-namedItems)
-	}
-	return strings.Join(names, ", ")
-}
+func nameSome(names []string) string { return advice.Abridge(names, namedItems) }
 
 func readOnlyText(r *nashost.ReadOnly) string {
 	who := "all SMB clients"

@@ -12,9 +12,7 @@ package site
 
 import (
 	"context"
-	"fmt"
 	"slices"
-	"strings"
 	"sync"
 	"sync/atomic"
 
@@ -202,10 +200,4 @@ func (r *recoverer) problems(p status.View) (out []api.Problem) {
 }
 
 // abridge joins the first of some names.
-func abridge(names []string) string {
-	const shown = 10
-	if len(names) <= shown {
-		return strings.Join(names, ", ")
-	}
-	return fmt.Sprintf("%s and %d more", strings.Join(names[:shown], ", "), len(names)-shown)
-}
+func abridge(names []string) string { return advice.Abridge(names, 10) }
