@@ -112,7 +112,7 @@ func (m *member) makeFeatures() {
 	m.sessions = &targets.Sessions{Base: m.base, Workers: m.workers, Table: m.table, View: m.view}
 	logins := &targets.Logins{Deps: deps, Sessions: m.sessions}
 	accounts := &targets.Accounts{Base: m.base, ID: m.id, Keys: m.keys, Catalog: m.volumes.Catalog, Settle: deps.Settle,
-		Logins: logins, View: m.view, BootID: m.d.bootID}
+		Logins: logins, View: m.view}
 	m.users = users.New(deps, m.access, m.volumes.Catalog, m.apiHosts, func() http.Handler { return m.handler })
 	m.refusals = &targets.RefusedLogins{Deps: deps}
 	fences := fencing.New(deps, m.fencer)

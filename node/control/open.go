@@ -183,7 +183,7 @@ func (m *member) makeCore(agents *agent.Runner) {
 		Kinds: supervisor.Of(d.cfg.Roles), RunDir: d.cfg.RunDir, Binary: d.binary, Command: d.workerCommand,
 		Request: m.workerRequest, Changed: m.workersChanged, Clock: d.clock, Log: m.log, Configured: &d.cfg})
 	m.fencer = &fencing.Fencer{Base: m.base, Agents: agents, SealingKey: m.keys.SealingKey}
-	m.disk = voters.NewDisk(m.base, d.bootID)
+	m.disk = voters.NewDisk(m.base)
 	m.votes = &voters.Votes{Base: m.base, Raft: m.raft, Table: m.table, Rules: m.rules, Standing: d.standing,
 		SealingKey: m.keys.SealingKey, Renew: m.workersChanged}
 	m.leader = leader.New(m.ctx, leader.Deps{Base: m.base, Raft: m.raft, Table: m.table, Rules: m.rules, Votes: m.votes,

@@ -37,9 +37,9 @@ type Disk struct {
 	}
 }
 
-// NewDisk returns the Disk of a node whose kernel boot ID is boot.
-func NewDisk(b localnode.Base, boot string) *Disk {
-	id, _ := uuid.Parse(boot) // informational only
+// NewDisk returns the Disk of this node.
+func NewDisk(b localnode.Base) *Disk {
+	id, _ := uuid.Parse(b.Boot) // informational only
 	q := &Disk{cfg: b.Config.QDisk, clock: b.Clock, log: b.Log,
 		entry: func() (qdisk.Entry, int) { return quorumEntry(&b, id) }}
 	var rules []qdisk.Heuristic

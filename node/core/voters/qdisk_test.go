@@ -24,7 +24,7 @@ func TestCommandOfAHeuristicIsNotLogged(t *testing.T) {
 	core, logs := observer.New(zap.WarnLevel)
 	b := localnode.Base{Clock: env.Real{}, Log: zap.New(core, zap.Hooks(func(zapcore.Entry) error { cancel(); return nil }))}
 	b.Config.QDisk.Heuristics = []config.Heuristic{{Program: "false -P s3cr3t"}}
-	NewDisk(b, "").heuristic(ctx, 0, b.Config.QDisk.Heuristics[0])
+	NewDisk(b).heuristic(ctx, 0, b.Config.QDisk.Heuristics[0])
 	if logs.Len() != 1 {
 		t.Fatalf("got %d warnings, want 1", logs.Len())
 	}

@@ -36,7 +36,6 @@ type Accounts struct {
 	Settle func(ctx context.Context, index uint64)
 	Logins *Logins
 	View   func(ctx context.Context) status.View
-	BootID string // of the running kernel
 }
 
 // Routes registers the handlers for accounts and node secrets.

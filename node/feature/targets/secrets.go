@@ -124,7 +124,7 @@ func (ac *Accounts) nodeSecret(ctx context.Context, _ api.Principal, _ api.None)
 				targets = append(targets, t.IQN)
 			}
 		})
-		if err == nil && rec.Active() && rec.BootID == ac.BootID {
+		if err == nil && rec.Active() && rec.BootID == ac.Boot {
 			if rec.Secret == nil {
 				return api.NodeSecret{}, api.Errorf(api.CodeNotFound, advice.Run("node chap on %s", me),
 					"node %s has no CHAP secret, because per-node CHAP is off for it", me)
