@@ -11,10 +11,17 @@ import (
 	"github.com/blockhouse-san/blockhouse/target"
 )
 
+// authenticator builds the CHAP settings of the targets.
+type authenticator struct {
+	*process
+
+	loggedAuthProblems map[string]string // account problems already logged, by target
+}
+
 // auth decrypts the secrets of the accounts bound to where. It logs and omits an outgoing account
 // that a target cannot use: one that shares its secret with an incoming account (RFC 7143 9.2.1),
 // or one without any incoming account. An error means that an incoming secret is unavailable.
-func (w *worker) auth(want *desired, where string, a fsmstorage.Auth) (target.Auth, error) {
+func (au *authenticator) auth(want *desired, where string, a fsmstorage.Auth) (target.Auth, error) {
 	var out target.Auth
 	open := func(name string) (target.Account, error) {
 		acc := want.storage.Accounts[name]
@@ -30,7 +37,7 @@ func (w *worker) auth(want *desired, where string, a fsmstorage.Auth) (target.Au
 	for _, name := range a.Incoming {
 		acc, err := open(name)
 		if err != nil {
-			w.logAuthProblem(want, where, err)
+			au.logAuthProblem(want, where, err)
 			return target.Auth{}, err
 		}
 		out.Accounts = append(out.Accounts, acc)
@@ -48,7 +55,7 @@ func (w *worker) auth(want *desired, where string, a fsmstorage.Auth) (target.Au
 		}
 	}
 	if err != nil {
-		w.logAuthProblem(want, where, err)
+		au.logAuthProblem(want, where, err)
 		return out, nil
 	}
 	out.Out = acc
@@ -58,7 +65,7 @@ func (w *worker) auth(want *desired, where string, a fsmstorage.Auth) (target.Au
 // nodeSecrets returns the secrets with which the cluster's nodes log in, by initiator name. If a node's
 // secret cannot be decrypted, own substitutes a random one, so that a name that requires a secret
 // is never accepted without one.
-func (w *worker) nodeSecrets(want *desired) map[string]target.Account {
+func (au *authenticator) nodeSecrets(want *desired) map[string]target.Account {
 	out := map[string]target.Account{}
 	for name, r := range want.members.Members {
 		if r.Secret == nil || r.InitiatorName == "" {
@@ -69,7 +76,7 @@ func (w *worker) nodeSecrets(want *desired) map[string]target.Account {
 		acc.Secret = s
 		if err != nil {
 			acc.Secret = nobody.Accounts[0].Secret
-			w.logAuthProblem(want, "node "+name, fmt.Errorf("decrypt the CHAP secret of node %s: %w", name, err))
+			au.logAuthProblem(want, "node "+name, fmt.Errorf("decrypt the CHAP secret of node %s: %w", name, err))
 		}
 		out[r.InitiatorName] = acc
 	}
@@ -88,13 +95,13 @@ func random() target.Secret {
 }
 
 // logAuthProblem logs an authentication problem once per cluster state and location.
-func (w *worker) logAuthProblem(want *desired, where string, err error) {
+func (au *authenticator) logAuthProblem(want *desired, where string, err error) {
 	key := fmt.Sprintf("%d %s", want.stamp.Index, where)
-	if w.loggedAuthProblems == nil {
-		w.loggedAuthProblems = map[string]string{}
+	if au.loggedAuthProblems == nil {
+		au.loggedAuthProblems = map[string]string{}
 	}
-	if w.loggedAuthProblems[where] != key {
-		w.loggedAuthProblems[where] = key
-		w.log.Warn("cannot apply the CHAP configuration", zap.Error(err))
+	if au.loggedAuthProblems[where] != key {
+		au.loggedAuthProblems[where] = key
+		au.log.Warn("cannot apply the CHAP configuration", zap.Error(err))
 	}
 }

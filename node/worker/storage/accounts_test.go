@@ -24,7 +24,7 @@ func newWorker(t *testing.T) (*worker, *observer.ObservedLogs) {
 	cfg := config.Default()
 	cfg.DataDir = t.TempDir()
 	cfg.Listen.ISCSI = []string{"127.0.0.1:3260"}
-	return &worker{cfg: cfg, log: zap.New(core), vols: map[string]*volume{}}, logs
+	return (&worker{cfg: cfg, log: zap.New(core), vols: map[string]*volume{}}).connect(), logs
 }
 
 func sealed(t *testing.T, k seal.Key, name, secret string) *fsmstorage.Account {

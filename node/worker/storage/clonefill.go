@@ -10,6 +10,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/block"
 	"github.com/blockhouse-san/blockhouse/block/clone"
+	"github.com/blockhouse-san/blockhouse/internal/budget"
 	"github.com/blockhouse-san/blockhouse/internal/env"
 	fsmstorage "github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/ipc"
@@ -27,22 +28,30 @@ const (
 
 // cloneFiller makes one replica independent of its snapshot, and reports that to the leader.
 type cloneFiller struct {
-	w     *worker
-	m     *localReplica
-	layer *clone.Device // nil if the replica was complete when it was opened
+	service *cloneService
+	m       *localReplica
+	layer   *clone.Device // nil if the replica was complete when it was opened
 
 	published, advanced env.Boot // the times of the last report and the last successful step
 }
 
+// cloneService opens the clone layers of the local replicas, and fills the replicas from their sources.
+type cloneService struct {
+	*process
+	reps      *replicas
+	snapshots *snapshotService
+	budget    *budget.Budget
+}
+
 // ensureFiller starts the filler of a replica that needs one.
-func (w *worker) ensureFiller(ctx context.Context, node string, m *localReplica, rec *fsmstorage.Volume) {
+func (cs *cloneService) ensureFiller(ctx context.Context, node string, m *localReplica, rec *fsmstorage.Volume) {
 	if m == nil || rec.State != fsmstorage.Ready {
 		return
 	}
 	layer := cloneOf(m.rep.Device())
 	if (rec.IsFilling(node) || layer != nil && !layer.Independent()) && m.filling.CompareAndSwap(false, true) {
-		f := &cloneFiller{w: w, m: m, layer: layer, advanced: w.clock.Now()}
-		w.wg.Go(func() {
+		f := &cloneFiller{service: cs, m: m, layer: layer, advanced: cs.clock.Now()}
+		cs.wg.Go(func() {
 			f.run(ctx)
 			m.filling.Store(false)
 			f.publish(nil)
@@ -58,14 +67,14 @@ func (f *cloneFiller) run(ctx context.Context) {
 			err = f.layer.Fill(ctx, func(step func() error) error { return f.pace(ctx, step) })
 			f.report(err)
 		}
-		s := f.w.stateOf(f.m.uuid)
+		s := f.service.reps.stateOf(f.m.uuid)
 		if s.rec == nil || s.local != f.m || err == nil && !s.rec.IsFilling(s.want.node) {
 			return
 		}
 		if err == nil {
-			_ = f.w.requestWithin(ctx, ipc.CloneFilled, ipc.VolumeRequest{UUID: f.m.uuid}) // the loop repeats it
+			_ = f.service.requestWithin(ctx, ipc.CloneFilled, ipc.VolumeRequest{UUID: f.m.uuid}) // the loop repeats it
 		}
-		_ = f.w.clock.Sleep(ctx, fillInterval)
+		_ = f.service.clock.Sleep(ctx, fillInterval)
 	}
 }
 
@@ -73,8 +82,8 @@ var errFillPaused = fmt.Errorf("%w: the disk is nearly full", block.ErrNoSpace)
 
 // pace runs one step within the node's budget.
 func (f *cloneFiller) pace(ctx context.Context, step func() error) error {
-	err := f.w.budget.Step(ctx, clone.FillStep, func() error {
-		if f.w.spaceForClones() < fillHeadroom {
+	err := f.service.budget.Step(ctx, clone.FillStep, func() error {
+		if f.service.snapshots.spaceForClones() < fillHeadroom {
 			return errFillPaused
 		}
 		return step()
@@ -82,7 +91,7 @@ func (f *cloneFiller) pace(ctx context.Context, step func() error) error {
 	if err != nil {
 		return err
 	}
-	if f.advanced = f.w.clock.Now(); f.advanced.Sub(f.published) >= fillInterval {
+	if f.advanced = f.service.clock.Now(); f.advanced.Sub(f.published) >= fillInterval {
 		f.report(nil)
 	}
 	return ctx.Err()
@@ -90,10 +99,10 @@ func (f *cloneFiller) pace(ctx context.Context, step func() error) error {
 
 func (f *cloneFiller) report(err error) {
 	r, old := ipc.CloneReport{Done: f.layer.Copied()}, f.m.cloneReport.Load()
-	if f.published = f.w.clock.Now(); err != nil && f.published.Sub(f.advanced) >= fillPatience {
+	if f.published = f.service.clock.Now(); err != nil && f.published.Sub(f.advanced) >= fillPatience {
 		r.Error, r.NoSpace = err.Error(), errors.Is(err, block.ErrNoSpace)
 		if old == nil || old.Error == "" {
-			f.w.log.Warn("a clone cannot copy its snapshot", zap.String("volume", f.m.uuid), zap.Error(err))
+			f.service.log.Warn("a clone cannot copy its snapshot", zap.String("volume", f.m.uuid), zap.Error(err))
 		}
 	}
 	if old == nil || *old != r { // reports are compared by their pointers
@@ -103,5 +112,5 @@ func (f *cloneFiller) report(err error) {
 
 func (f *cloneFiller) publish(r *ipc.CloneReport) {
 	f.m.cloneReport.Store(r)
-	f.w.checkVolume(f.m.uuid)
+	f.service.checkVolume(f.m.uuid)
 }

@@ -24,7 +24,7 @@ func TestRemovedReplicaOnAFailedDisk(t *testing.T) {
 	rep := newReplica(t, w, rec, store)
 	v := &volume{uuid: theID, gate: NewVolumeGate(NewNodeGate(w.clock, 0))}
 	w.vols[theID] = v
-	w.install(v, rep)
+	w.reps.install(v, rep)
 
 	gone := &desired{node: "n1"} // the record no longer lists the replica
 	over := make(chan error, 1)

@@ -84,7 +84,7 @@ func (w *worker) askAboutEviction(ctx context.Context, want *desired) {
 			return
 		}
 		for node, volume := range peers {
-			if w.confirmsEviction(ctx, node, volume) {
+			if w.reps.confirmsEviction(ctx, node, volume) {
 				w.desertion.evicted.Store(true)
 				w.wake()
 				return
@@ -102,12 +102,12 @@ func isFromAnotherMachine(s target.SessionInfo) bool {
 }
 
 // confirmsEviction reports whether another node, which has a replica of the volume, knows this node as evicted.
-func (w *worker) confirmsEviction(ctx context.Context, node, volume string) bool {
-	ctx, cancel := context.WithTimeout(ctx, w.cfg.Times().TTL)
+func (rs *replicas) confirmsEviction(ctx context.Context, node, volume string) bool {
+	ctx, cancel := context.WithTimeout(ctx, rs.cfg.Times().TTL)
 	defer cancel()
-	w.reps.mu.Lock()
-	mesh := w.reps.mesh
-	w.reps.mu.Unlock()
+	rs.mu.Lock()
+	mesh := rs.mesh
+	rs.mu.Unlock()
 	response, err := mesh.Ask(ctx, node, volume, []byte(evictionQuery))
 	return err == nil && string(response) == strconv.FormatBool(true)
 }

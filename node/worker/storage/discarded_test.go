@@ -29,7 +29,7 @@ func TestDiscardedHistoryInvalidatesReplicas(t *testing.T) {
 	if err := os.MkdirAll(cfg.VolumeDir(), 0o700); err != nil {
 		t.Fatal(err)
 	}
-	w := &worker{cfg: cfg, log: zap.NewNop()}
+	w := (&worker{cfg: cfg, log: zap.NewNop()}).connect()
 	volume := func(id string, isr ...string) *fsmstorage.Volume {
 		return &fsmstorage.Volume{Name: id, Config: replica.Config{UUID: id, Primary: isr[0], ISR: isr}}
 	}
@@ -54,10 +54,10 @@ func TestDiscardedHistoryInvalidatesReplicas(t *testing.T) {
 	}
 	begin := func(d *desired) {
 		t.Helper()
-		if err := w.dropDiscardedPromises(); err != nil {
+		if err := w.history.dropDiscardedPromises(); err != nil {
 			t.Fatal(err)
 		}
-		if err := w.invalidateReplicas(d); err != nil {
+		if err := w.history.invalidateReplicas(d); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -82,7 +82,7 @@ func TestDiscardedHistoryInvalidatesReplicas(t *testing.T) {
 	// An ordinary new replica on n1 does not use what the discarded history left.
 	moved := d.storage.Volumes["moved"]
 	moved.Config.Others = []replica.Other{{Node: "n1", State: core.NewCopy}}
-	if err := w.invalidateMarkedReplica(moved, "n1", nil); err != nil {
+	if err := w.history.invalidateMarkedReplica(moved, "n1", nil); err != nil {
 		t.Fatal(err)
 	}
 	there("good")
@@ -124,7 +124,7 @@ func TestDivergedReplicasLoseTheirLineage(t *testing.T) {
 			t.Fatal(err)
 		}
 
-		if err := w.invalidateLineage(rec, "n1"); err != nil {
+		if err := w.history.invalidateLineage(rec, "n1"); err != nil {
 			t.Fatal(err)
 		}
 		if f, err = meta.Open(w.files().replicaPath(theID), theID); err != nil {
@@ -173,7 +173,7 @@ func TestMetadataAfterAForcedQuorum(t *testing.T) {
 		known := config(c.inSync, c.epoch, "l1")
 		rec := &fsmstorage.Volume{Config: config(c.recorded, 100, core.RollbackLineage(100))}
 		if err := errors.Join(f.Apply(&core.Persist{Promised: c.epoch, Lineage: "l1", Config: &known, Sync: true}),
-			f.Close(true), w.invalidateReplica(rec, "n1", nil)); err != nil {
+			f.Close(true), w.history.invalidateReplica(rec, "n1", nil)); err != nil {
 			t.Fatal(err)
 		}
 		if _, err := os.Stat(w.files().replicaPath(theID)); (err == nil) != c.kept {
@@ -186,7 +186,7 @@ func TestMetadataAfterAForcedQuorum(t *testing.T) {
 func TestTheLoserOfASplitBrainProvesNoRollback(t *testing.T) {
 	t.Parallel()
 	w := testWorker(t)
-	w.discardedHistory = true
+	w.history.discardedHistory = true
 	rec := record(theID, fsmstorage.Ready, 1<<20)
 	known := rec.Config.Clone()
 	known.Epoch, known.Lineage = 200, core.RollbackLineage(200)
@@ -205,7 +205,7 @@ func TestTheLoserOfASplitBrainProvesNoRollback(t *testing.T) {
 	empty := json.RawMessage("{}")
 	w.OnState(ipc.State{Node: "n1", Incarnation: 1, Format: clusterformat.Recovery, Members: empty, Storage: empty, Reservations: empty,
 		Volumes: map[string]json.RawMessage{theID: encoded}})
-	if _, err := w.checkRecord(&desired{node: "n1"}, rec); err != nil {
+	if _, err := w.reps.checkRecord(&desired{node: "n1"}, rec); err != nil {
 		t.Errorf("the replica is reported: %v", err)
 	}
 	if kept, err := os.ReadDir(filepath.Join(w.cfg.VolumeDir(), ipc.SetAsideDir)); len(kept) != 1 {
@@ -218,11 +218,11 @@ func TestTheLoserOfASplitBrainProvesNoRollback(t *testing.T) {
 func TestReplicasOfDeletedVolumesAreMarked(t *testing.T) {
 	t.Parallel()
 	w := testWorker(t)
-	w.discardedHistory = true
+	w.history.discardedHistory = true
 	if err := os.WriteFile(w.files().replicaPath(theID), []byte("{}"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if err := w.invalidateReplicas(&desired{node: "n1", inc: 1}); err != nil {
+	if err := w.history.invalidateReplicas(&desired{node: "n1", inc: 1}); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := os.Stat(w.files().replicaPath(theID)); err != nil {
@@ -235,7 +235,7 @@ func TestReplicasOfDeletedVolumesAreMarked(t *testing.T) {
 	rec.Copies = []string{"n1", "n2"}
 	// There is no backing store, so the open fails after that step.
 	w.link, w.cfg.Listen.Replica, w.clock = new(ipc.Server), "127.0.0.1:0", env.Real{}
-	defer w.closeMesh()
+	defer w.reps.closeMesh()
 	if _, err := w.openReplica(t.Context(), &desired{node: "n1"}, rec); err == nil {
 		t.Error("a copy without a store is opened")
 	}

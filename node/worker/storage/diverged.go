@@ -34,15 +34,15 @@ func continuedWithout(rec *fsmstorage.Volume, node string) bool {
 
 // divergence returns the reason why the closed replica on node may have acknowledged writes that the
 // volume does not have, or "" if it has none.
-func (w *worker) divergence(rec *fsmstorage.Volume, node string) (string, error) {
-	c, files := &rec.Config, w.files()
+func (sa *setAsideStore) divergence(rec *fsmstorage.Volume, node string) (string, error) {
+	c, files := &rec.Config, sa.files()
 	if rec.Store != "" || isMissing(files.storePath(c.UUID)) {
 		return "", nil
 	}
 	known, err := meta.Look(files.replicaPath(c.UUID), c.UUID)
 	switch {
 	case lacksMetadata(&known.Config, err):
-		return w.divergenceWithoutMetadata(rec, node), nil
+		return sa.divergenceWithoutMetadata(rec, node), nil
 	case err != nil:
 		return "", err
 	}
@@ -71,8 +71,8 @@ func (w *worker) divergence(rec *fsmstorage.Volume, node string) (string, error)
 
 // hasLastSnapshotCopy reports whether the closed replica on node may have a snapshot that no other
 // in-sync replica has. A snapshot needs no write, so divergence does not detect it.
-func (w *worker) hasLastSnapshotCopy(rec *fsmstorage.Volume, node string, pins fsmstorage.Pins) bool {
-	id, files := rec.Config.UUID, w.files()
+func (sa *setAsideStore) hasLastSnapshotCopy(rec *fsmstorage.Volume, node string, pins fsmstorage.Pins) bool {
+	id, files := rec.Config.UUID, sa.files()
 	if rec.Store != "" || isMissing(files.storePath(id)) {
 		return false
 	}
@@ -99,34 +99,34 @@ func isMissing(path string) bool {
 
 // keepDiverged sets the closed replica on node aside if it has diverged. It must precede everything
 // that overwrites or erases a replica of a volume that continues.
-func (w *worker) keepDiverged(rec *fsmstorage.Volume, node string) error {
-	if err := w.finishSetAside(rec.Config.UUID); err != nil {
+func (sa *setAsideStore) keepDiverged(rec *fsmstorage.Volume, node string) error {
+	if err := sa.finishSetAside(rec.Config.UUID); err != nil {
 		return err
 	}
-	reason, err := w.divergence(rec, node)
+	reason, err := sa.divergence(rec, node)
 	if reason == "" {
 		return err
 	}
-	return w.setAside(rec, node, reason)
+	return sa.setAside(rec, node, reason)
 }
 
 // keepBeforeOpen sets the replica on node aside if opening it would let a resync destroy its data.
-func (w *worker) keepBeforeOpen(rec *fsmstorage.Volume, node string) error {
+func (sa *setAsideStore) keepBeforeOpen(rec *fsmstorage.Volume, node string) error {
 	id := rec.Config.UUID
-	if err := w.finishSetAside(id); err != nil || !continuedWithout(rec, node) {
+	if err := sa.finishSetAside(id); err != nil || !continuedWithout(rec, node) {
 		return err
 	}
-	if w.lostDispute(id) {
-		w.aside.orders.Delete(id)
-		return w.setAside(rec, node, lostDispute)
+	if sa.lostDispute(id) {
+		sa.orders.Delete(id)
+		return sa.setAside(rec, node, lostDispute)
 	}
-	return w.keepDiverged(rec, node)
+	return sa.keepDiverged(rec, node)
 }
 
 // closeLoser closes a replica that keepBeforeOpen must examine. It reports whether the replica has
 // to stay closed, so that the primary removes it from the in-sync set.
 func (w *worker) closeLoser(v *volume, rec *fsmstorage.Volume, node string) bool {
-	lost, continued := w.lostDispute(v.uuid) && rec.Config.Primary != node, continuedWithout(rec, node)
+	lost, continued := w.aside.lostDispute(v.uuid) && rec.Config.Primary != node, continuedWithout(rec, node)
 	if v.member != nil && (lost || continued && v.member.rep.Rejects(rec.Config.Lineage)) {
 		w.closing(v)
 	}
@@ -134,28 +134,28 @@ func (w *worker) closeLoser(v *volume, rec *fsmstorage.Volume, node string) bool
 }
 
 // keepLeftovers sets aside the diverged replicas that the record of their volume does not list.
-func (w *worker) keepLeftovers(want *desired) {
+func (sa *setAsideStore) keepLeftovers(want *desired) {
 	var waiting []string
-	for id := range w.aside.leftovers {
+	for id := range sa.leftovers {
 		rec := want.storage.Volumes[id]
 		if rec == nil || rec.Dropped[want.node] != 0 {
 			continue
 		}
-		if !slices.Contains(rec.Config.Members(), want.node) && rec.Store == "" && !isMissing(w.files().storePath(id)) {
+		if !slices.Contains(rec.Config.Members(), want.node) && rec.Store == "" && !isMissing(sa.files().storePath(id)) {
 			c := &rec.Config
 			worker := want.storage.Workers[c.Primary]
-			if !continuedWithout(rec, want.node) || worker == nil || worker.Incarnation != c.Incarnation || w.vols[id] != nil {
-				if !w.files().isUnfilled(id) || w.unmarkIfFilled(rec, want.node) {
+			if !continuedWithout(rec, want.node) || worker == nil || worker.Incarnation != c.Incarnation || sa.isTracked(id) {
+				if !sa.files().isUnfilled(id) || sa.unmarkIfFilled(rec, want.node) {
 					waiting = append(waiting, id) // force-promote may still need this replica
 				}
 				continue
 			}
-			if err := w.keepDiverged(rec, want.node); err != nil {
-				w.log.Error("cannot set aside a replica that its volume does not list", zap.String("volume", rec.Name), zap.Error(err))
+			if err := sa.keepDiverged(rec, want.node); err != nil {
+				sa.log.Error("cannot set aside a replica that its volume does not list", zap.String("volume", rec.Name), zap.Error(err))
 			}
 		}
-		delete(w.aside.leftovers, id)
+		delete(sa.leftovers, id)
 	}
 	slices.Sort(waiting)
-	w.aside.unlisted.Store(&waiting)
+	sa.unlisted.Store(&waiting)
 }

@@ -32,7 +32,7 @@ type erasureProgress struct {
 // disk is not mounted, because the replicas are on that disk (SAFETY §11.13).
 func (w *worker) eraseOrdered(ctx context.Context, want *desired) {
 	done := map[erasureOrder]bool{}
-	mounted := sync.OnceValue(func() bool { return w.claimDirectory() == nil })
+	mounted := sync.OnceValue(func() bool { return w.aside.claimDirectory() == nil })
 	carryOut := func(o erasureOrder, name string, erase func() error) bool {
 		if !w.erasures.done[o] {
 			if !mounted() {
@@ -52,7 +52,7 @@ func (w *worker) eraseOrdered(ctx context.Context, want *desired) {
 			if o.epoch == 0 || w.vols[id] != nil && !rec.Reaches() {
 				continue
 			}
-			if carryOut(o, rec.Name, func() error { return w.eraseRemovedReplica(want.node, rec, o.epoch) }) && !w.erasures.done[o] {
+			if carryOut(o, rec.Name, func() error { return w.eraser.eraseRemovedReplica(want.node, rec, o.epoch) }) && !w.erasures.done[o] {
 				w.wg.Go(func() { w.confirmRemoval(ctx, o) })
 			}
 		}
@@ -63,7 +63,8 @@ func (w *worker) eraseOrdered(ctx context.Context, want *desired) {
 			continue
 		}
 		// Only the tombstone shows that a set-aside replica with this ID was adopted.
-		if carryOut(erasureOrder{uuid: id, index: g.Index}, g.Name, func() error { return w.eraseReplica(want.node, id, g.Name, g.Epoch) }) &&
+		erase := func() error { return w.eraser.eraseReplica(want.node, id, g.Name, g.Epoch) }
+		if carryOut(erasureOrder{uuid: id, index: g.Index}, g.Name, erase) &&
 			len(erased) < fsmstorage.MaxTombstoneReleases && !w.aside.has(id) {
 			erased[id] = g.Index
 		}

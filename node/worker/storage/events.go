@@ -52,10 +52,10 @@ func (l *eventLog) after(n uint64) ([]api.Event, uint64) {
 }
 
 // event records an event. It blocks only on a mutex.
-func (w *worker) event(kind, text string, data map[string]any) {
-	w.events.add(api.Event{Time: w.clock.Wall(), Kind: kind, Text: text, Data: data})
-	if w.link != nil {
-		w.link.Changed()
+func (p *process) event(kind, text string, data map[string]any) {
+	p.events.add(api.Event{Time: p.clock.Wall(), Kind: kind, Text: text, Data: data})
+	if p.link != nil {
+		p.link.Changed()
 	}
 }
 
@@ -147,13 +147,13 @@ func eventText(e target.Event, vol, addr string) string {
 }
 
 // handleEventQuery handles ipc.TEvents.
-func (w *worker) handleEventQuery(q ipc.EventsAfter) ipc.Events {
+func (p *process) handleEventQuery(q ipc.EventsAfter) ipc.Events {
 	n := q.After
-	if q.Worker != w.incarnation {
+	if q.Worker != p.incarnation {
 		n = 0 // the caller's numbers belong to another process
 	}
-	es, last := w.events.after(n)
-	return ipc.Events{Worker: w.incarnation, Last: last, Events: es}
+	es, last := p.events.after(n)
+	return ipc.Events{Worker: p.incarnation, Last: last, Events: es}
 }
 
 // emitTargetEvent emits one event when the target cannot apply the desired configuration, and one when

@@ -89,10 +89,10 @@ func (r *reservations) awaitActed(ctx context.Context, seq uint64) error {
 }
 
 // forwardToPrimary sends a request to the node that the volume's record names as primary.
-func (w *worker) forwardToPrimary(ctx context.Context, volume string, ask []byte) ([]byte, error) {
-	w.reps.mu.Lock()
-	mesh, want := w.reps.mesh, w.reps.want
-	w.reps.mu.Unlock()
+func (rs *replicas) forwardToPrimary(ctx context.Context, volume string, ask []byte) ([]byte, error) {
+	rs.mu.Lock()
+	mesh, want := rs.mesh, rs.want
+	rs.mu.Unlock()
 	if mesh == nil || want == nil || want.storage.Volumes[volume] == nil {
 		return nil, fmt.Errorf("%w: the volume's primary is unknown", replica.ErrNotAsked)
 	}

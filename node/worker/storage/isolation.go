@@ -22,35 +22,35 @@ type linkCheck struct {
 
 // isIsolated reports whether this node seems to be on the faulty side of the contest in a CAS. The leader
 // then lets the other side go first (SAFETY §1.55).
-func (w *worker) isIsolated(ctx context.Context, c *core.CAS) bool {
+func (rs *replicas) isIsolated(ctx context.Context, c *core.CAS) bool {
 	if c.Contest == core.Uncontested {
 		return false
 	}
 	if c.Contest == core.Outnumbered {
 		return true
 	}
-	check, limit := &w.reps.link, w.cfg.Times().TTL/10
+	check, limit := &rs.linkCheck, rs.cfg.Times().TTL/10
 	check.mu.Lock()
 	defer check.mu.Unlock()
-	if w.clock.Now() >= check.until {
-		own, others := w.reps.allAddrs()
+	if rs.clock.Now() >= check.until {
+		own, others := rs.allAddrs()
 		ctx, cancel := context.WithTimeout(ctx, limit)
 		defer cancel()
 		check.cutOff = isCutOff(ctx, own, others, connectOnce)
-		check.until = w.clock.Now().Add(limit)
+		check.until = rs.clock.Now().Add(limit)
 	}
 	return check.cutOff
 }
 
 // allAddrs returns the replication addresses, on all networks, of this node and of each other active
 // storage node.
-func (s *replicas) allAddrs() (own []string, others [][]string) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	for node, addr := range s.addrs {
-		a := s.want.members.Members[node].Addresses
+func (rs *replicas) allAddrs() (own []string, others [][]string) {
+	rs.mu.Lock()
+	defer rs.mu.Unlock()
+	for node, addr := range rs.addrs {
+		a := rs.want.members.Members[node].Addresses
 		all := multihome.OnHosts(addr, multihome.Pair(a.Raft, a.Alt))
-		if node == s.want.node {
+		if node == rs.want.node {
 			own = all
 		} else {
 			others = append(others, all)

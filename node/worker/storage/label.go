@@ -32,8 +32,8 @@ func labelState(file []byte) *fsmstorage.LabelState {
 
 // writeLabel writes a file next to a replica that describes its volume. The file is not needed as long
 // as the Raft log exists, so a new file is not synced, and a failed write is retried at the next open.
-func (w *worker) writeLabel(node string, rec *fsmstorage.Volume) {
-	path := w.files().labelPath(rec.Config.UUID)
+func (sa *setAsideStore) writeLabel(node string, rec *fsmstorage.Volume) {
+	path := sa.files().labelPath(rec.Config.UUID)
 	b, err := json.Marshal(rec.LabelOn(node))
 	switch old, missing := os.ReadFile(path); {
 	case err != nil:
@@ -43,7 +43,7 @@ func (w *worker) writeLabel(node string, rec *fsmstorage.Volume) {
 		err = durable.WriteFile(path, b, 0o600) // a crash must not destroy the identity in the existing file
 	}
 	if err != nil {
-		w.log.Warn("cannot write the label file that names a replica's volume", zap.String("volume", rec.Name), zap.Error(err))
+		sa.log.Warn("cannot write the label file that names a replica's volume", zap.String("volume", rec.Name), zap.Error(err))
 	}
 }
 
@@ -77,7 +77,7 @@ func (w *worker) updateLabel(node string, v *volume, rec *fsmstorage.Volume) {
 	w.wg.Go(func() {
 		v.label.writing.Lock()
 		defer v.label.writing.Unlock()
-		w.writeLabel(node, v.label.latest.Load())
+		w.aside.writeLabel(node, v.label.latest.Load())
 	})
 }
 
@@ -102,19 +102,19 @@ func (e *aheadError) Error() string {
 // checkRecord returns the size in the metadata of a closed, in-sync replica. It returns an
 // *oldRecordError if the replica is newer than its record (SAFETY §6.20), and an *aheadError for any
 // replica that proves a rollback of the cluster state (SAFETY §6.26).
-func (w *worker) checkRecord(want *desired, rec *fsmstorage.Volume) (size int64, err error) {
+func (rs *replicas) checkRecord(want *desired, rec *fsmstorage.Volume) (size int64, err error) {
 	if rec.State != fsmstorage.Ready || rec.Reaches() {
 		return 0, nil
 	}
 	id := rec.Config.UUID
-	known, _ := meta.Peek(w.files().replicaPath(id), id) // opening the replica reports an error
-	if rec.IsBehind(&known) && w.reps.format.Load() >= clusterformat.Recovery && isMissing(w.files().discardedMarkPath(id)) {
+	known, _ := meta.Peek(rs.files().replicaPath(id), id) // opening the replica reports an error
+	if rec.IsBehind(&known) && rs.format.Load() >= clusterformat.Recovery && isMissing(rs.files().discardedMarkPath(id)) {
 		return 0, &aheadError{known}
 	}
 	if !rec.Config.InSync(want.node) {
 		return 0, nil
 	}
-	file, _ := os.ReadFile(w.files().labelPath(id)) // a replica may have no label
+	file, _ := os.ReadFile(rs.files().labelPath(id)) // a replica may have no label
 	facts := fsmstorage.ReplicaFacts{Size: known.Size, Label: labelState(file)}
 	if rec.Unproven() {
 		facts = facts.WithoutRollback()

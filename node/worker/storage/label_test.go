@@ -17,27 +17,27 @@ func TestANewerLabelOutranksTheRecord(t *testing.T) {
 	if !labelChanges("n1", old, &newer) {
 		t.Fatal("a new setting does not change the label")
 	}
-	w.writeLabel("n1", &newer)
+	w.aside.writeLabel("n1", &newer)
 
-	_, err := w.checkRecord(want, old)
+	_, err := w.reps.checkRecord(want, old)
 	if report, ok := errors.AsType[*oldRecordError](err); !ok || !report.facts.Label.Settings.WriteThrough {
 		t.Errorf("the replica opens under an older record: %v", err)
 	}
-	if _, err := w.checkRecord(want, &newer); err != nil {
+	if _, err := w.reps.checkRecord(want, &newer); err != nil {
 		t.Error(err)
 	}
 
 	// A replica that is out of sync opens, but keeps its label for a forced promotion.
 	behind := old.Clone()
 	behind.Config.Primary, behind.Config.ISR = "n2", []string{"n2"}
-	if _, err := w.checkRecord(want, &behind); err != nil {
+	if _, err := w.reps.checkRecord(want, &behind); err != nil {
 		t.Error(err)
 	}
 	for _, step := range []struct {
 		rec      *fsmstorage.Volume
 		revision uint64
 	}{{&behind, 7}, {old, 0}} {
-		w.writeLabel("n1", step.rec)
+		w.aside.writeLabel("n1", step.rec)
 		file, err := os.ReadFile(w.files().labelPath(theID))
 		if err != nil || labelState(file).Revision != step.revision {
 			t.Errorf("with %v in sync, the label is %s: %v", step.rec.Config.ISR, file, err)

@@ -74,9 +74,9 @@ func TestLastCopyOfASnapshotIsKept(t *testing.T) {
 		var err error
 		if c.replaced {
 			v.Config.Others = nil
-			err = w.eraseRemovedReplica("n1", v, v.Config.Epoch)
+			err = w.eraser.eraseRemovedReplica("n1", v, v.Config.Epoch)
 		} else {
-			err = errors.Join(w.invalidateReplica(v, "n1", pins), w.keepBeforeOpen(v, "n1"))
+			err = errors.Join(w.history.invalidateReplica(v, "n1", pins), w.aside.keepBeforeOpen(v, "n1"))
 		}
 		aside, kept := w.aside.list(), !isMissing(w.files().replicaPath(theID))
 		if err != nil || (len(aside) == 1) != c.isSetAside || kept != c.keepsMetadata {

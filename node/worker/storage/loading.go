@@ -27,17 +27,17 @@ const (
 
 // registerLoadRoutes adds the routes of snapdata.Client.Load. Only a write from this node is
 // forwarded, so that workers with different records cannot pass it back and forth.
-func (w *worker) registerLoadRoutes(local, peers *http.ServeMux) {
+func (ss *snapshotService) registerLoadRoutes(local, peers *http.ServeMux) {
 	handler := func(forward bool) func(context.Context, snapdata.LoadWrite) (block.Info, error) {
 		return func(ctx context.Context, q snapdata.LoadWrite) (block.Info, error) {
-			s, err := w.fillingVolume(ctx, q.Volume)
+			s, err := ss.fillingVolume(ctx, q.Volume)
 			switch {
 			case err != nil:
 				return block.Info{}, err
 			case s.rec.Config.Primary == s.want.node && s.local != nil:
-				return w.writeLoad(ctx, s.local, q)
+				return ss.writeLoad(ctx, s.local, q)
 			case s.rec.Config.Primary != s.want.node && forward:
-				return w.forwardLoad(ctx, s, q)
+				return ss.forwardLoad(ctx, s, q)
 			}
 			return block.Info{}, errNotWithheld
 		}
@@ -47,13 +47,13 @@ func (w *worker) registerLoadRoutes(local, peers *http.ServeMux) {
 }
 
 // fillingVolume returns the state of a volume that accepts the writes of a load.
-func (w *worker) fillingVolume(ctx context.Context, uuid string) (volumeState, error) {
-	s := w.stateOf(uuid)
+func (ss *snapshotService) fillingVolume(ctx context.Context, uuid string) (volumeState, error) {
+	s := ss.reps.stateOf(uuid)
 	if s.rec == nil || s.rec.State == fsmstorage.Creating { // the writer may know a newer state
-		if s.want == nil || w.readRecord(ctx) != nil {
+		if s.want == nil || ss.reps.readRecord(ctx) != nil {
 			return s, fmt.Errorf("%w: the storage worker does not have the current cluster state", block.ErrUnreachable)
 		}
-		s = w.stateOf(uuid)
+		s = ss.reps.stateOf(uuid)
 	}
 	switch {
 	case s.rec == nil:
@@ -69,20 +69,20 @@ func (w *worker) fillingVolume(ctx context.Context, uuid string) (volumeState, e
 
 // forwardLoad sends a write to the primary. It gives up when another node takes over, because a
 // primary that hangs never responds.
-func (w *worker) forwardLoad(ctx context.Context, s volumeState, q snapdata.LoadWrite) (block.Info, error) {
+func (ss *snapshotService) forwardLoad(ctx context.Context, s volumeState, q snapdata.LoadWrite) (block.Info, error) {
 	primary, watched := s.rec.Config.Primary, make(chan struct{})
 	ctx, cancel := context.WithCancel(ctx)
 	go func() {
 		defer close(watched)
 		defer cancel()
-		for ; ctx.Err() == nil && s.rec != nil && s.rec.Config.Primary == primary; s = w.stateOf(q.Volume) {
+		for ; ctx.Err() == nil && s.rec != nil && s.rec.Config.Primary == primary; s = ss.reps.stateOf(q.Volume) {
 			select {
 			case <-s.changed:
 			case <-ctx.Done():
 			}
 		}
 	}()
-	info, err := w.snapshotPeer(primary).WriteLoad(ctx, q)
+	info, err := ss.snapshotPeer(primary).WriteLoad(ctx, q)
 	cancel()
 	<-watched
 	if err != nil {
@@ -93,25 +93,25 @@ func (w *worker) forwardLoad(ctx context.Context, s volumeState, q snapdata.Load
 
 // writeLoad executes a write on the primary. The write and its flush use one permit, and therefore
 // one lease, so a failover between them is an error.
-func (w *worker) writeLoad(ctx context.Context, m *localReplica, q snapdata.LoadWrite) (block.Info, error) {
+func (ss *snapshotService) writeLoad(ctx context.Context, m *localReplica, q snapdata.LoadWrite) (block.Info, error) {
 	waiting, cancel := context.WithTimeout(ctx, loadPermitWait)
 	defer cancel()
-	d, err := w.openWithheld(waiting, m, 0)
+	d, err := ss.openWithheld(waiting, m, 0)
 	if err != nil {
 		return block.Info{}, err
 	}
 	n := int64(len(q.Data))
-	inFlight := w.snapshots.loading.Add(n)
-	defer w.snapshots.loading.Add(-n)
-	if f := fileOf(m.rep.Device()); n > 0 && w.spaceForClones() < inFlight && f != nil && f.Allocates(q.Off, n) {
-		w.reportLoad(ctx, m, 0) // a load that waits for space is not abandoned
+	inFlight := ss.loading.Add(n)
+	defer ss.loading.Add(-n)
+	if f := fileOf(m.rep.Device()); n > 0 && ss.spaceForClones() < inFlight && f != nil && f.Allocates(q.Off, n) {
+		ss.reportLoad(ctx, m, 0) // a load that waits for space is not abandoned
 		return block.Info{}, errFillPaused
 	}
 	switch err := writeDurably(ctx, d, q); {
 	case err == nil:
-		w.reportLoad(ctx, m, q.Off+q.Len)
+		ss.reportLoad(ctx, m, q.Off+q.Len)
 		return d.Info(), nil
-	case ctx.Err() != nil, errors.Is(err, block.ErrClosed), m.rep.Valid(d.permit.lease, w.clock.Now()) != nil:
+	case ctx.Err() != nil, errors.Is(err, block.ErrClosed), m.rep.Valid(d.permit.lease, ss.clock.Now()) != nil:
 		return block.Info{}, fmt.Errorf("%w: %w", errNotWithheld, err)
 	default:
 		return block.Info{}, err
@@ -144,15 +144,15 @@ func writeDurably(ctx context.Context, d block.Device, q snapdata.LoadWrite) err
 
 // reportLoad records the progress of a load if a report is due. A load continues without quorum, so
 // a failure is harmless.
-func (w *worker) reportLoad(ctx context.Context, m *localReplica, position int64) {
-	now, due := w.clock.Now(), m.loadReportDue.Load()
+func (ss *snapshotService) reportLoad(ctx context.Context, m *localReplica, position int64) {
+	now, due := ss.clock.Now(), m.loadReportDue.Load()
 	if int64(now) < due || !m.loadReportDue.CompareAndSwap(due, int64(now.Add(loadReportInterval))) {
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
-	if _, err := w.link.Request(ctx, ipc.LoadProgress, ipc.VolumeRequest{UUID: m.uuid, Size: position}); err != nil {
-		w.log.Debug("cannot record the progress of a load", zap.String("volume", m.uuid), zap.Error(err))
+	if _, err := ss.link.Request(ctx, ipc.LoadProgress, ipc.VolumeRequest{UUID: m.uuid, Size: position}); err != nil {
+		ss.log.Debug("cannot record the progress of a load", zap.String("volume", m.uuid), zap.Error(err))
 	}
 }
 

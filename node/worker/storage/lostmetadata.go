@@ -30,13 +30,13 @@ func (f volumeFiles) isExamined(c *core.Config) bool {
 }
 
 // markExamined records that the replica has not diverged from the current lineage of its volume.
-func (w *worker) markExamined(rec *fsmstorage.Volume) {
-	c, files := &rec.Config, w.files()
+func (sa *setAsideStore) markExamined(rec *fsmstorage.Volume) {
+	c, files := &rec.Config, sa.files()
 	if rec.Forced == nil && !c.RolledBack() || isMissing(files.storePath(c.UUID)) || files.isExamined(c) {
 		return
 	}
 	if err := durable.WriteFile(files.examinedMarkPath(c.UUID), []byte(c.Lineage), 0o600); err != nil {
-		w.log.Warn("cannot record that a replica has not diverged", zap.String("volume", rec.Name), zap.Error(err))
+		sa.log.Warn("cannot record that a replica has not diverged", zap.String("volume", rec.Name), zap.Error(err))
 	}
 }
 
@@ -58,8 +58,8 @@ func mayHaveData(path string) bool {
 }
 
 // divergenceWithoutMetadata is divergence for a replica that lacks its metadata.
-func (w *worker) divergenceWithoutMetadata(rec *fsmstorage.Volume, node string) string {
-	c, files := &rec.Config, w.files()
+func (sa *setAsideStore) divergenceWithoutMetadata(rec *fsmstorage.Volume, node string) string {
+	c, files := &rec.Config, sa.files()
 	switch own := c.Other(node); {
 	case files.isExamined(c) || !mayHaveData(files.storePath(c.UUID)):
 	case c.RolledBack():
@@ -72,17 +72,17 @@ func (w *worker) divergenceWithoutMetadata(rec *fsmstorage.Volume, node string) 
 
 // permitLineage returns replica.Options.MayFollow for the replica on node, and marks that replica if it
 // has not diverged. keepBeforeOpen must have succeeded with the same record.
-func (w *worker) permitLineage(rec *fsmstorage.Volume, node string) string {
-	c, files := &rec.Config, w.files()
+func (sa *setAsideStore) permitLineage(rec *fsmstorage.Volume, node string) string {
+	c, files := &rec.Config, sa.files()
 	if continuedWithout(rec, node) {
-		w.markExamined(rec)
+		sa.markExamined(rec)
 		return c.Lineage
 	}
 	switch known, err := meta.Peek(files.replicaPath(c.UUID), c.UUID); {
 	case known.Lineage == c.Lineage:
-		w.markExamined(rec)
+		sa.markExamined(rec)
 	case !lacksMetadata(&known, err) || !mayHaveData(files.storePath(c.UUID)):
-	case w.divergenceWithoutMetadata(rec, node) != "":
+	case sa.divergenceWithoutMetadata(rec, node) != "":
 		return noLineage
 	default:
 		return c.Lineage

@@ -31,7 +31,7 @@ func TestLoserWithoutMetadataIsSetAside(t *testing.T) {
 				w, v := losingReplica(t)
 				force(v)
 				v.Config.Size *= 2
-				if err := errors.Join(lose(w.files().replicaPath(theID)), w.keepBeforeOpen(v, "n1")); err != nil {
+				if err := errors.Join(lose(w.files().replicaPath(theID)), w.aside.keepBeforeOpen(v, "n1")); err != nil {
 					t.Fatal(err)
 				}
 				expectAdoptable(t, w)
@@ -48,12 +48,12 @@ func TestReplicaWithoutMetadataIsResynchronized(t *testing.T) {
 		},
 		"examined since the forced quorum": func(w *worker, v *fsmstorage.Volume) {
 			v.Config.Lineage = core.RollbackLineage(7)
-			w.permitLineage(v, "n1")
+			w.aside.permitLineage(v, "n1")
 		},
 	} {
 		w, v := losingReplica(t)
 		prepare(w, v)
-		err := errors.Join(os.Remove(w.files().replicaPath(theID)), w.keepBeforeOpen(v, "n1"))
+		err := errors.Join(os.Remove(w.files().replicaPath(theID)), w.aside.keepBeforeOpen(v, "n1"))
 		if err != nil || len(w.aside.list()) > 0 {
 			t.Errorf("%s: set aside: %v, error: %v", name, w.aside.list(), err)
 		}

@@ -49,13 +49,13 @@ func (w *worker) openReplica(ctx context.Context, want *desired, rec *fsmstorage
 	if len(rec.Config.Members()) > 1 {
 		w.openMesh(ctx, want) // the leader probes the port even if the backing store cannot be opened
 	}
-	if err := w.claimDirectory(); err != nil {
+	if err := w.aside.claimDirectory(); err != nil {
 		return nil, err
 	}
-	if err := w.keepBeforeOpen(rec, want.node); err != nil {
+	if err := w.aside.keepBeforeOpen(rec, want.node); err != nil {
 		return nil, err
 	}
-	if err := w.invalidateMarkedReplica(rec, want.node, w.snapshots.pinsIn(want)); err != nil {
+	if err := w.history.invalidateMarkedReplica(rec, want.node, w.snapshots.pinsIn(want)); err != nil {
 		return nil, err
 	}
 	if rec.Reaches() {
@@ -74,7 +74,7 @@ func (w *worker) openReplica(ctx context.Context, want *desired, rec *fsmstorage
 	if err := w.checkFilled(rec, want.node); err != nil {
 		return nil, err
 	}
-	layers, err := w.recordForLayers(rec, want.node)
+	layers, err := w.aside.recordForLayers(rec, want.node)
 	if err != nil {
 		return nil, err
 	}
@@ -86,7 +86,7 @@ func (w *worker) openReplica(ctx context.Context, want *desired, rec *fsmstorage
 	stack.pins = w.snapshots.pinsIn(want)
 	store, err := stack.open(ctx, want.node, layers, marker)
 	if err == nil {
-		store, err = w.withClone(ctx, want.node, layers, store)
+		store, err = w.clones.withClone(ctx, want.node, layers, store)
 	}
 	// A new replica of a reserved volume exists only with its space. An existing replica must serve
 	// its data in any case.
@@ -103,7 +103,7 @@ func (w *worker) openReplica(ctx context.Context, want *desired, rec *fsmstorage
 	if err != nil {
 		return nil, errors.Join(err, marker.Close())
 	}
-	w.writeLabel(want.node, rec)
+	w.aside.writeLabel(want.node, rec)
 	return w.openOnStore(ctx, want, rec, store, marker)
 }
 
@@ -156,7 +156,7 @@ func (w *worker) openVolumes(ctx context.Context, want *desired, shut []*volume)
 				defer func() { progress <- struct{}{} }()
 			}
 			var o opened
-			if o.storedSize, o.err = w.checkRecord(want, rec); o.err == nil {
+			if o.storedSize, o.err = w.reps.checkRecord(want, rec); o.err == nil {
 				o.rep, o.err = w.openReplica(ctx, want, rec)
 			}
 			o.unfilled = w.files().isUnfilled(v.uuid)
@@ -192,5 +192,5 @@ func (w *worker) installStore(v *volume, rec *fsmstorage.Volume, rep *replica.Vo
 		w.log.Error("volume cannot be served", zap.String("volume", rec.Name), zap.Error(err))
 	}
 	v.err = err
-	w.install(v, rep)
+	w.reps.install(v, rep)
 }

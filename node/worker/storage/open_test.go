@@ -67,7 +67,7 @@ func TestReplicasOpenConcurrently(t *testing.T) {
 		}
 		w.close(v)
 	}
-	w.closeMesh()
+	w.reps.closeMesh()
 }
 
 // TestReplicationPortOpensWithoutABackingStore checks that the worker listens for other replicas
@@ -76,7 +76,7 @@ func TestReplicationPortOpensWithoutABackingStore(t *testing.T) {
 	t.Parallel()
 	w := testWorker(t)
 	w.link, w.cfg.Listen.Replica = new(ipc.Server), testproc.FreeAddr(t)
-	defer w.closeMesh()
+	defer w.reps.closeMesh()
 	rec := record(theID, fsmstorage.Ready, 1<<20)
 	rec.Copies, rec.Config.ISR = []string{"n1", "n2"}, []string{"n1", "n2"}
 	if _, err := w.openReplica(t.Context(), &desired{node: "n1"}, rec); err == nil {

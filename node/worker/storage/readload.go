@@ -45,21 +45,21 @@ func (c readCounters) loadSince(old readCounters) core.ReadLoad {
 
 // noteVolumeDisk records the disk of a replica that is being opened, so that watchReadLoad never waits
 // for a hung filesystem.
-func (w *worker) noteVolumeDisk(rec *fsmstorage.Volume) {
+func (rs *replicas) noteVolumeDisk(rec *fsmstorage.Volume) {
 	var st unix.Stat_t
-	if rec.Store == "" && unix.Stat(w.files().storePath(rec.Config.UUID), &st) == nil {
-		w.reps.disk.Store(st.Dev)
+	if rec.Store == "" && unix.Stat(rs.files().storePath(rec.Config.UUID), &st) == nil {
+		rs.disk.Store(st.Dev)
 	}
 }
 
 // watchReadLoad reports the reads of the volume directory's disk to the replicas until ctx ends.
-func (w *worker) watchReadLoad(ctx context.Context, mesh *replica.Mesh) {
+func (rs *replicas) watchReadLoad(ctx context.Context, mesh *replica.Mesh) {
 	var last readCounters
-	for w.clock.Sleep(ctx, readLoadInterval) == nil {
-		disk := w.reps.disk.Load()
+	for rs.clock.Sleep(ctx, readLoadInterval) == nil {
+		disk := rs.disk.Load()
 		// A filesystem without a block device of its own has no such file.
 		stat, _ := os.ReadFile(fmt.Sprintf("/sys/dev/block/%d:%d/stat", unix.Major(disk), unix.Minor(disk)))
-		now := parseReadCounters(string(stat), w.clock.Now())
+		now := parseReadCounters(string(stat), rs.clock.Now())
 		mesh.SetReadLoad(now.loadSince(last))
 		last = now
 	}

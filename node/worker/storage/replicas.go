@@ -33,6 +33,8 @@ import (
 // replicas holds this node's open replicas for the connection to the control process. A record is
 // passed to them as soon as it arrives, without waiting for the worker's loop.
 type replicas struct {
+	*process
+
 	format   atomic.Uint32 // the cluster's active format
 	mu       sync.Mutex
 	list     map[string]*localReplica // by volume
@@ -46,8 +48,8 @@ type replicas struct {
 	read     *recordRead        // next read, not yet started; nil: no caller is waiting
 	reading  chan struct{}      // holds a token while read is set
 
-	link linkCheck     // has its own lock
-	disk atomic.Uint64 // disk is the device number of the volume directory, or 0
+	linkCheck linkCheck     // has its own lock
+	disk      atomic.Uint64 // disk is the device number of the volume directory, or 0
 }
 
 // recordRead is a query for the Raft log index that covers every change committed so far.
@@ -132,30 +134,30 @@ func (w *worker) openMesh(ctx context.Context, want *desired) *replica.Mesh {
 		Listen: peernet.Listen(ctx, w.network, w.cfg.ReplicaAddr(), "listen.replica", w.log), Network: w.network,
 		Server: peernet.ServerTLS(keys, w.clock.Wall, w.reps.members, replicaALPN, snapshotALPN, linktest.ALPN),
 		Client: conf.Client, Peer: peernet.Name, Addr: w.reps.addr,
-		Protocols: map[string]func(net.Conn){snapshotALPN: w.acceptSnapshotPeer, linktest.ALPN: w.acceptLinkTest},
+		Protocols: map[string]func(net.Conn){snapshotALPN: w.snapshots.acceptSnapshotPeer, linktest.ALPN: w.acceptLinkTest},
 		Answer:    w.handleForwarded, Log: w.log.Named("mesh"), Lease: replicaLease(w.cfg.Profile),
 	})
 	mesh := w.reps.mesh
-	w.wg.Go(func() { w.watchReadLoad(ctx, mesh) })
+	w.wg.Go(func() { w.reps.watchReadLoad(ctx, mesh) })
 	return mesh
 }
 
 // addr returns the replication address of an active storage node.
-func (s *replicas) addr(node string) (string, bool) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	a, ok := s.addrs[node]
+func (rs *replicas) addr(node string) (string, bool) {
+	rs.mu.Lock()
+	defer rs.mu.Unlock()
+	a, ok := rs.addrs[node]
 	return a, ok
 }
 
 // members returns the membership state last received from the control process.
-func (s *replicas) members() *members.State {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.want == nil {
+func (rs *replicas) members() *members.State {
+	rs.mu.Lock()
+	defer rs.mu.Unlock()
+	if rs.want == nil {
 		return &members.State{}
 	}
-	return &s.want.members
+	return &rs.want.members
 }
 
 // replicaAddrs returns the replication addresses of the active storage nodes.
@@ -173,95 +175,94 @@ func replicaAddrs(s *members.State) map[string]string {
 }
 
 // install makes rep the local replica of a volume. A nil rep means that no replica is open.
-func (w *worker) install(v *volume, rep *replica.Volume) {
-	s := &w.reps
-	s.mu.Lock()
+func (rs *replicas) install(v *volume, rep *replica.Volume) {
+	rs.mu.Lock()
 	if v.member != nil {
 		v.member.reserve.stop()
 	}
 	if rep == nil {
 		v.member = nil
-		delete(s.list, v.uuid)
-		s.mu.Unlock()
+		delete(rs.list, v.uuid)
+		rs.mu.Unlock()
 		return
 	}
 	v.member = &localReplica{uuid: v.uuid, rep: rep, gate: v.gate, snapshots: snapshotsOf(rep.Device())}
-	if s.list == nil {
-		s.list = map[string]*localReplica{}
+	if rs.list == nil {
+		rs.list = map[string]*localReplica{}
 	}
-	s.list[v.uuid] = v.member
+	rs.list[v.uuid] = v.member
 	if v.shared != nil {
 		d := rep.Device()
 		v.shared.dev.Store(&d)
 	}
-	s.mu.Unlock()
-	s.configure(v.member) // apply any state received since the open
+	rs.mu.Unlock()
+	rs.configure(v.member) // apply any state received since the open
 }
 
 // closeMesh closes the streams. All volumes must be closed first.
-func (w *worker) closeMesh() {
-	w.reps.mu.Lock()
-	mesh := w.reps.mesh
-	w.reps.mu.Unlock()
+func (rs *replicas) closeMesh() {
+	rs.mu.Lock()
+	mesh := rs.mesh
+	rs.mu.Unlock()
 	if mesh != nil {
 		if err := mesh.Close(); err != nil {
-			w.log.Warn("cannot close the replication connections", zap.Error(err))
+			rs.log.Warn("cannot close the replication connections", zap.Error(err))
 		}
 	}
 }
 
 // update passes a state to every replica whose record or liveness information has changed. The
 // reservations have already been installed. tell does not block.
-func (s *replicas) update(want *desired) {
+func (rs *replicas) update(want *desired) {
 	alive := want.storage.Alive()
-	s.mu.Lock()
-	s.addrs, s.want, s.index = replicaAddrs(&want.members), want, want.stamp.Index
-	if s.alive == nil || !maps.Equal(alive, *s.alive) {
-		s.alive = &alive
+	rs.mu.Lock()
+	rs.addrs, rs.want, rs.index = replicaAddrs(&want.members), want, want.stamp.Index
+	if rs.alive == nil || !maps.Equal(alive, *rs.alive) {
+		rs.alive = &alive
 	}
 	var list []*localReplica
-	for _, m := range s.list {
-		if m.input != inputFor(want, m.uuid, s.alive) {
+	for _, m := range rs.list {
+		if m.input != inputFor(want, m.uuid, rs.alive) {
 			list = append(list, m)
 		}
 	}
-	s.mu.Unlock()
+	rs.mu.Unlock()
 	for _, m := range list {
-		s.configure(m)
+		rs.configure(m)
 	}
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.advanced != nil {
-		close(s.advanced)
+	rs.mu.Lock()
+	defer rs.mu.Unlock()
+	if rs.advanced != nil {
+		close(rs.advanced)
 	}
-	s.advanced = make(chan struct{})
+	rs.advanced = make(chan struct{})
 }
 
 // configure passes the newest state to a replica. It reads the state itself, because the worker's
 // loop may still hold the state from when the replica was opened. A slow caller must not reinstate
 // stale liveness information, which would then persist until the next change.
-func (s *replicas) configure(m *localReplica) {
+func (rs *replicas) configure(m *localReplica) {
 	m.configureMu.Lock()
 	defer m.configureMu.Unlock()
-	s.mu.Lock()
-	want, alive := s.want, s.alive
-	s.mu.Unlock()
+	rs.mu.Lock()
+	want, alive := rs.want, rs.alive
+	rs.mu.Unlock()
 	if want == nil || want.storage.Volumes[m.uuid] == nil {
 		return
 	}
 	rec := want.storage.Volumes[m.uuid]
 	m.rep.Recall(generationsFor(want.node, rec))
 	m.rep.Attest(*alive)
-	s.mu.Lock()
+	rs.mu.Lock()
 	busy := m.handing != 0 && !m.handed
-	s.mu.Unlock()
-	if !busy && !s.handover(m, want, rec) {
+	rs.mu.Unlock()
+	if !busy && !rs.handover(m, want, rec) {
 		input := inputFor(want, m.uuid, alive)
 		m.rep.SuspendHandover(input.preferredInactive)
 		m.rep.Configure(rec.Config)
-		s.mu.Lock()
+		rs.mu.Lock()
 		m.input = input
-		s.mu.Unlock()
+		rs.mu.Unlock()
 	}
 }
 
@@ -277,14 +278,14 @@ func generationsFor(node string, rec *fsmstorage.Volume) map[string]uint64 {
 
 // handover reports whether a record requests that a serving replica hand over to a peer that could
 // take the volume now, and that handover has not started yet.
-func (s *replicas) handover(m *localReplica, want *desired, rec *fsmstorage.Volume) bool {
+func (rs *replicas) handover(m *localReplica, want *desired, rec *fsmstorage.Volume) bool {
 	to := rec.Config.Preferred
 	if to == "" || to == want.node || !rec.Config.InSync(to) || prefersInactiveNode(want, rec) {
 		return false
 	}
-	s.mu.Lock()
+	rs.mu.Lock()
 	told := m.handing == rec.Config.Epoch
-	s.mu.Unlock()
+	rs.mu.Unlock()
 	if told {
 		return false
 	}
@@ -359,7 +360,7 @@ func (w *worker) openOnStore(ctx context.Context, want *desired, rec *fsmstorage
 	if err != nil {
 		return nil, errors.Join(err, store.Close(), marker.Close())
 	}
-	w.noteVolumeDisk(rec)
+	w.reps.noteVolumeDisk(rec)
 	if f := fileOf(store); f != nil && f.Mount() != "" {
 		boot += "/" + f.Mount() // a new mount may have lost as much as a new boot
 	}
@@ -368,11 +369,11 @@ func (w *worker) openOnStore(ctx context.Context, want *desired, rec *fsmstorage
 		snapshots = layer
 		setWritePriority(layer, want.node, rec)
 	}
-	id, mayFollow := rec.Config.UUID, w.permitLineage(rec, want.node)
+	id, mayFollow := rec.Config.UUID, w.aside.permitLineage(rec, want.node)
 	v, err := replica.Open(ctx, replica.Options{
 		Node: want.node, Incarnation: w.link.Incarnation(), Boot: boot, Config: rec.Config,
 		New: !rec.Made(want.node), Store: store, Path: w.files().replicaPath(id), Mesh: w.openMesh(ctx, want),
-		CAS: w.cas, Read: w.readRecord, OnState: func() {
+		CAS: w.reps.cas, Read: w.reps.readRecord, OnState: func() {
 			w.checkVolume(id)
 		}, Clock: w.clock, Log: w.log.With(zap.String("name", rec.Name)),
 		ConfirmReads: !w.cfg.Fence.AssumeNoPause && env.Virtual(), Shown: rec.Reaches(),
@@ -387,9 +388,9 @@ func (w *worker) openOnStore(ctx context.Context, want *desired, rec *fsmstorage
 }
 
 // cas forwards a compare-and-set of a volume's record to the control process.
-func (w *worker) cas(ctx context.Context, c core.CAS) error {
-	_, err := w.link.Request(ctx, ipc.VolumeCAS, ipc.VolumeRequest{UUID: c.Config.UUID, Epoch: c.Epoch,
-		Request: c.Request, Config: &c.Config, Isolated: w.isIsolated(ctx, &c), LostWrites: c.LostWrites})
+func (rs *replicas) cas(ctx context.Context, c core.CAS) error {
+	_, err := rs.link.Request(ctx, ipc.VolumeCAS, ipc.VolumeRequest{UUID: c.Config.UUID, Epoch: c.Epoch,
+		Request: c.Request, Config: &c.Config, Isolated: rs.isIsolated(ctx, &c), LostWrites: c.LostWrites})
 	var refused *ipc.RefusedError
 	if errors.As(err, &refused) && final(api.Code(refused.Code)) {
 		return fmt.Errorf("%w: %w", replica.ErrConflict, err)
@@ -404,16 +405,15 @@ func final(code api.Code) bool {
 
 // readRecord returns once every replica has received a state at least as new as the time of the
 // call.
-func (w *worker) readRecord(ctx context.Context) error {
-	s := &w.reps
-	s.mu.Lock()
-	r := s.read
+func (rs *replicas) readRecord(ctx context.Context) error {
+	rs.mu.Lock()
+	r := rs.read
 	if r == nil {
 		r = &recordRead{done: make(chan struct{})}
-		s.read = r
-		s.reading <- struct{}{}
+		rs.read = r
+		rs.reading <- struct{}{}
 	}
-	s.mu.Unlock()
+	rs.mu.Unlock()
 	select {
 	case <-r.done:
 	case <-ctx.Done():
@@ -423,9 +423,9 @@ func (w *worker) readRecord(ctx context.Context) error {
 		return r.err
 	}
 	for {
-		s.mu.Lock()
-		index, news := s.index, s.advanced
-		s.mu.Unlock()
+		rs.mu.Lock()
+		index, news := rs.index, rs.advanced
+		rs.mu.Unlock()
 		if index >= r.index && news != nil {
 			return nil
 		}
@@ -439,19 +439,18 @@ func (w *worker) readRecord(ctx context.Context) error {
 
 // readRecords performs the reads one at a time, because a node failure makes hundreds of replicas
 // request one at once. A caller that arrives during a read waits for the next read.
-func (w *worker) readRecords(ctx context.Context) {
-	s := &w.reps
+func (rs *replicas) readRecords(ctx context.Context) {
 	for {
 		select {
-		case <-s.reading:
+		case <-rs.reading:
 		case <-ctx.Done():
 			return
 		}
-		s.mu.Lock()
-		r := s.read
-		s.read = nil
-		s.mu.Unlock()
-		reply, err := w.link.Request(ctx, ipc.VolumeRead, ipc.VolumeRequest{})
+		rs.mu.Lock()
+		r := rs.read
+		rs.read = nil
+		rs.mu.Unlock()
+		reply, err := rs.link.Request(ctx, ipc.VolumeRead, ipc.VolumeRequest{})
 		r.index, r.err = reply.Index, err
 		close(r.done)
 	}
@@ -507,10 +506,10 @@ func groupsOf(want *desired, rec *fsmstorage.Volume) []scsi.PortGroup {
 
 // hasOtherReplica reports whether another node has an in-sync replica of the volume, as far as this node
 // knows. v is the record from when the backing store was opened.
-func (w *worker) hasOtherReplica(v *fsmstorage.Volume) bool {
-	w.reps.mu.Lock()
-	want := w.reps.want
-	w.reps.mu.Unlock()
+func (rs *replicas) hasOtherReplica(v *fsmstorage.Volume) bool {
+	rs.mu.Lock()
+	want := rs.want
+	rs.mu.Unlock()
 	if want == nil {
 		return len(v.Config.ISR) > 1
 	}

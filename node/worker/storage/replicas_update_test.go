@@ -29,10 +29,10 @@ func TestOpenedReplicaGetsTheNewestState(t *testing.T) {
 		return d
 	}
 	for range 10000 {
-		w.install(v, nil)
+		w.reps.install(v, nil)
 		w.reps.update(state("dead"))
 		var both sync.WaitGroup
-		both.Go(func() { w.install(v, rep) })
+		both.Go(func() { w.reps.install(v, rep) })
 		both.Go(func() { w.reps.update(state("alive")) })
 		both.Wait()
 		if told := v.member.input.alive; told == nil || (*told)["n2"] != "alive" {

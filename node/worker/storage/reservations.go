@@ -389,7 +389,7 @@ func (w *worker) reservationsOf(id string, gate *VolumeGate) *reservations {
 	r := &reservations{volume: id, gate: gate, clock: w.clock, log: w.log, act: w.srv.Enforce, ask: w.link.Request,
 		worker: w.link.Incarnation, over: w.stopping, clear: w.srv.ClearTasks}
 	r.forget = func() { w.resetVolume(id) }
-	r.primary = func(ctx context.Context, ask []byte) ([]byte, error) { return w.forwardToPrimary(ctx, id, ask) }
+	r.primary = func(ctx context.Context, ask []byte) ([]byte, error) { return w.reps.forwardToPrimary(ctx, id, ask) }
 	r.wake = func() {
 		select {
 		case w.res.kick <- struct{}{}:
@@ -404,10 +404,10 @@ func (w *worker) reservationsOf(id string, gate *VolumeGate) *reservations {
 	return r
 }
 
-func (w *worker) forgetReservations(id string) {
-	w.res.Lock()
-	defer w.res.Unlock()
-	delete(w.res.list, id)
+func (rt *reservationTable) forgetReservations(id string) {
+	rt.Lock()
+	defer rt.Unlock()
+	delete(rt.list, id)
 }
 
 // resetVolume makes the worker's loop reset the sessions of the targets that export a volume. The
@@ -422,22 +422,22 @@ func (w *worker) resetVolume(id string) {
 
 // enforceLoop applies the effects of reservation changes until ctx is canceled. Each volume gets
 // its own goroutine, so that a stuck disk does not delay the others.
-func (w *worker) enforceLoop(ctx context.Context) {
+func (rt *reservationTable) enforceLoop(ctx context.Context) {
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	for {
 		select {
-		case <-w.res.kick:
+		case <-rt.kick:
 		case <-ctx.Done():
 			return
 		}
-		w.res.Lock()
-		for _, r := range w.res.list {
+		rt.Lock()
+		for _, r := range rt.list {
 			if r.due() {
 				wg.Go(func() { r.enforce(ctx) })
 			}
 		}
-		w.res.Unlock()
+		rt.Unlock()
 	}
 }
 

@@ -36,26 +36,26 @@ type pendingChecks struct {
 }
 
 // checkAll makes the loop check every volume.
-func (w *worker) checkAll() {
-	w.pending.all.Store(true)
-	w.wake()
+func (p *process) checkAll() {
+	p.pending.all.Store(true)
+	p.wake()
 }
 
 // checkVolume makes the loop check one volume.
-func (w *worker) checkVolume(id string) {
-	w.pending.mu.Lock()
-	if w.pending.ids == nil {
-		w.pending.ids = map[string]bool{}
+func (p *process) checkVolume(id string) {
+	p.pending.mu.Lock()
+	if p.pending.ids == nil {
+		p.pending.ids = map[string]bool{}
 	}
-	w.pending.ids[id] = true
-	w.pending.mu.Unlock()
-	w.wake()
+	p.pending.ids[id] = true
+	p.pending.mu.Unlock()
+	p.wake()
 }
 
 // wake makes the loop check whatever has changed or is unsettled.
-func (w *worker) wake() {
+func (p *process) wake() {
 	select {
-	case w.kick <- struct{}{}:
+	case p.kick <- struct{}{}:
 	default:
 	}
 }

@@ -120,10 +120,10 @@ func (w *worker) config(want *desired, r *round) (c target.Config, all []*builtT
 	}
 	ports = slices.Concat(ports, c.Optional)
 	c.Optional = ports // a portal that cannot be opened must not close the others
-	if c.Discovery, err = w.auth(want, "discovery", want.storage.Discovery); err != nil {
+	if c.Discovery, err = w.accounts.auth(want, "discovery", want.storage.Discovery); err != nil {
 		c.Discovery = nobody
 	}
-	c.Cut, c.Own = deniedInitiators(&want.members), w.nodeSecrets(want)
+	c.Cut, c.Own = deniedInitiators(&want.members), w.accounts.nodeSecrets(want)
 	if !slices.Equal(ports, w.ports) {
 		w.ports, w.built = ports, nil
 	}
@@ -198,11 +198,11 @@ func identity(v *fsmstorage.Volume) (target.Identity, error) {
 // A session that has sent no flush for neverFlushedAfter is reported.
 const neverFlushedAfter = 10 * time.Minute
 
-func (w *worker) sessionOf(node string, s target.SessionInfo) api.Session {
+func (rs *replicas) sessionOf(node string, s target.SessionInfo) api.Session {
 	out := api.Session{Node: node, Target: s.Target, Initiator: s.Initiator, Address: s.Remote.String(), ISID: s.ISID.String(),
 		TSIH: s.TSIH, Since: s.Since, Commands: s.Commands, ReadBytes: s.ReadBytes, WriteBytes: s.WriteBytes,
 		NeverFlushed: s.Unflushed > neverFlushedAfter, LUNs: s.LUNs, Local: s.Local.String()}
-	if w.reps.format.Load() >= clusterformat.HostMistakes {
+	if rs.format.Load() >= clusterformat.HostMistakes {
 		out.StandbyRepeated, out.StandbyFailed = s.StandbyRepeated, s.StandbyFailed
 		for _, a := range s.Rivals {
 			out.Rivals = append(out.Rivals, a.String())

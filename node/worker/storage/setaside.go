@@ -41,10 +41,10 @@ func (f volumeFiles) descriptionPath() string { return filepath.Join(f.dir, "set
 func (f volumeFiles) rebuildMarkPath(uuid string) string { return f.path(uuid, ".rebuild") }
 
 // setAside moves the closed replica on node out of its volume.
-func (w *worker) setAside(rec *fsmstorage.Volume, node, reason string) error {
-	id, files := rec.Config.UUID, w.files()
+func (sa *setAsideStore) setAside(rec *fsmstorage.Volume, node, reason string) error {
+	id, files := rec.Config.UUID, sa.files()
 	s := ipc.SetAside{ID: uuid.NewString(), Volume: id, Name: rec.Name, BlockSize: rec.Config.BlockSize,
-		Time: w.clock.Wall().UTC(), Reason: reason, Rebuild: slices.Contains(rec.Config.Members(), node)}
+		Time: sa.clock.Wall().UTC(), Reason: reason, Rebuild: slices.Contains(rec.Config.Members(), node)}
 	var st unix.Stat_t
 	if err := unix.Stat(files.storePath(id), &st); err != nil {
 		return fmt.Errorf("set aside %s: %w", files.storePath(id), err)
@@ -54,7 +54,7 @@ func (w *worker) setAside(rec *fsmstorage.Volume, node, reason string) error {
 		s.Size, s.Partial = known.Size, known.Other(node) != nil
 	}
 	if _, err := files.readLabel(id); err != nil {
-		w.writeLabel(node, rec)
+		sa.writeLabel(node, rec)
 	}
 	b, err := json.Marshal(s)
 	if err == nil {
@@ -63,32 +63,32 @@ func (w *worker) setAside(rec *fsmstorage.Volume, node, reason string) error {
 	if err != nil {
 		return fmt.Errorf("set aside the replica, which may have writes that no other replica has: %w", err)
 	}
-	return w.finishSetAside(id)
+	return sa.finishSetAside(id)
 }
 
 // finishSetAside completes the move of a volume's replica, if one was started.
-func (w *worker) finishSetAside(id string) error {
-	files := w.files()
+func (sa *setAsideStore) finishSetAside(id string) error {
+	files := sa.files()
 	pending := files.path(id, setAsideSuffix)
 	s, err := readDescription(pending)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
 	if err == nil {
-		err = w.moveAside(s, pending)
+		err = sa.moveAside(s, pending)
 	}
 	if err != nil {
 		return fmt.Errorf("set aside the replica, which may have writes that no other replica has: %w", err)
 	}
-	w.aside.update(func(all map[string]ipc.SetAside) { all[s.ID] = s })
-	w.log.Warn("replica set aside", zap.String("volume", s.Name), zap.String("id", s.ID), zap.String("reason", s.Reason))
-	w.event("replica.set-aside", fmt.Sprintf("the replica of volume %s on %s was set aside as %s after %s", s.Name, w.cfg.Name,
-		s.ID, s.Reason), map[string]any{"volume": s.Name, "node": w.cfg.Name, "uuid": s.ID})
+	sa.update(func(all map[string]ipc.SetAside) { all[s.ID] = s })
+	sa.log.Warn("replica set aside", zap.String("volume", s.Name), zap.String("id", s.ID), zap.String("reason", s.Reason))
+	sa.event("replica.set-aside", fmt.Sprintf("the replica of volume %s on %s was set aside as %s after %s", s.Name, sa.cfg.Name,
+		s.ID, s.Reason), map[string]any{"volume": s.Name, "node": sa.cfg.Name, "uuid": s.ID})
 	return nil
 }
 
-func (w *worker) moveAside(s ipc.SetAside, pending string) error {
-	from := w.files()
+func (sa *setAsideStore) moveAside(s ipc.SetAside, pending string) error {
+	from := sa.files()
 	to := from.setAsideFiles(s.ID)
 	if err := os.MkdirAll(to.dir, 0o700); err != nil {
 		return err
@@ -96,9 +96,9 @@ func (w *worker) moveAside(s ipc.SetAside, pending string) error {
 	if err := errors.Join(durable.SyncDir(filepath.Dir(to.dir)), durable.SyncDir(from.dir)); err != nil {
 		return err
 	}
-	w.keys.files.Lock()
+	sa.keys.files.Lock()
 	err := moveFiles(from.replicaFiles(s.Volume), to.replicaFiles(s.Volume))
-	w.keys.files.Unlock()
+	sa.keys.files.Unlock()
 	if err == nil && s.Rebuild {
 		err = durable.WriteFile(from.rebuildMarkPath(s.Volume), nil, 0o600)
 	}
@@ -139,17 +139,17 @@ func readDescription(path string) (s ipc.SetAside, err error) {
 
 // recordForLayers returns the record with which the layers of the replica on node are opened. If the
 // previous replica was set aside, it is a copy in which the node has not created its replica yet.
-func (w *worker) recordForLayers(rec *fsmstorage.Volume, node string) (*fsmstorage.Volume, error) {
-	if _, err := os.Lstat(w.files().rebuildMarkPath(rec.Config.UUID)); err != nil {
+func (sa *setAsideStore) recordForLayers(rec *fsmstorage.Volume, node string) (*fsmstorage.Volume, error) {
+	if _, err := os.Lstat(sa.files().rebuildMarkPath(rec.Config.UUID)); err != nil {
 		return rec, nil //nolint:nilerr // only the mark allows the creation
 	}
-	for _, s := range w.aside.list() {
+	for _, s := range sa.list() {
 		if s.Volume != rec.Config.UUID {
 			continue
 		}
-		if min(s.Used, rec.Config.Size) > w.spaceForClones() {
+		if min(s.Used, rec.Config.Size) > sa.freeSpace() {
 			return nil, fmt.Errorf("the rebuild is waiting for %d MiB of free space in %s, because the previous replica was set aside; "+
-				"free some space, or erase that replica: %s", (s.Used+1<<20-1)>>20, w.files().dir,
+				"free some space, or erase that replica: %s", (s.Used+1<<20-1)>>20, sa.files().dir,
 				advice.Run("volume discard %s", s.ID))
 		}
 	}

@@ -36,7 +36,7 @@ func losingReplica(t *testing.T) (*worker, *fsmstorage.Volume) {
 		f.Apply(&core.Persist{Lineage: "l1", Config: &v.Config, Boot: "b"}), f.Close(true)); err != nil {
 		t.Fatal(err)
 	}
-	w.writeLabel("n1", v)
+	w.aside.writeLabel("n1", v)
 	v.State, v.Copies = fsmstorage.Ready, []string{"n1", "n2"}
 	c := &v.Config
 	c.Epoch, c.Lineage, c.Primary, c.Incarnation, c.ISR = 3, core.ForcedLineage("l2", "l1", 1), "n2", "w", []string{"n2"}
@@ -53,8 +53,8 @@ func expectAdoptable(t *testing.T, w *worker) {
 		t.Fatalf("set aside: %v", all)
 	}
 	s := all[0]
-	if err := errors.Join(w.releaseSetAside(s), os.Remove(w.files().replicaPath(s.ID)), w.releaseSetAside(s),
-		w.removeSetAside(s)); err != nil {
+	if err := errors.Join(w.aside.releaseSetAside(s), os.Remove(w.files().replicaPath(s.ID)), w.aside.releaseSetAside(s),
+		w.aside.removeSetAside(s)); err != nil {
 		t.Fatal(err)
 	}
 	v := record(s.ID, fsmstorage.Ready, s.Size)
@@ -92,7 +92,7 @@ func TestCrashWhileSettingAside(t *testing.T) {
 		for i, path := range from.replicaFiles(theID)[:moved] {
 			_ = os.Rename(path, to.replicaFiles(theID)[i]) // not every file exists
 		}
-		(&setAsideFeature{worker: w}).load()
+		(&setAsideFeature{setAsideStore: &w.aside}).load()
 		if left, _ := filepath.Glob(from.path(theID, "*")); !slices.Equal(left, []string{from.rebuildMarkPath(theID)}) {
 			t.Errorf("after %d moves: %v are left", moved, left)
 		}
@@ -102,18 +102,18 @@ func TestCrashWhileSettingAside(t *testing.T) {
 
 func TestRebuildWaitsForSpace(t *testing.T) {
 	w, v := losingReplica(t)
-	if err := w.keepBeforeOpen(v, "n1"); err != nil {
+	if err := w.aside.keepBeforeOpen(v, "n1"); err != nil {
 		t.Fatal(err)
 	}
 	w.snapshots.space.Free = func() int64 { return 0 }
 	s := w.aside.list()[0]
-	if _, err := w.recordForLayers(v, "n1"); err == nil || !strings.Contains(err.Error(), "volume discard "+s.ID) {
+	if _, err := w.aside.recordForLayers(v, "n1"); err == nil || !strings.Contains(err.Error(), "volume discard "+s.ID) {
 		t.Errorf("a rebuild without space: %v", err)
 	}
-	if err := w.discardSetAside(s); err != nil {
+	if err := w.aside.discardSetAside(s); err != nil {
 		t.Fatal(err)
 	}
-	if fresh, err := w.recordForLayers(v, "n1"); err != nil || fresh.Made("n1") || !v.Made("n1") {
+	if fresh, err := w.aside.recordForLayers(v, "n1"); err != nil || fresh.Made("n1") || !v.Made("n1") {
 		t.Errorf("a rebuild after the discard: %v", err)
 	}
 }
@@ -125,13 +125,13 @@ func TestRemovedLoserIsSetAside(t *testing.T) {
 		v.Config.Others = nil
 		want := &desired{node: "n1", storage: fsmstorage.State{Volumes: map[string]*fsmstorage.Volume{theID: v},
 			Workers: map[string]*fsmstorage.Worker{"n2": {Incarnation: "w"}}}}
-		(&setAsideFeature{worker: w}).load()
+		(&setAsideFeature{setAsideStore: &w.aside}).load()
 		if ordered {
 			v.Dropped = map[string]uint64{"n1": 3}
 			w.eraseOrdered(canceled(t), want)
 			w.wg.Wait()
 		} else {
-			w.keepLeftovers(want)
+			w.aside.keepLeftovers(want)
 		}
 		expectAdoptable(t, w)
 	}
@@ -141,12 +141,12 @@ func TestUnfilledLeftoverIsNotReported(t *testing.T) {
 	w, v := losingReplica(t)
 	v.Config.Others = nil
 	want := &desired{node: "n1", storage: fsmstorage.State{Volumes: map[string]*fsmstorage.Volume{theID: v}}}
-	(&setAsideFeature{worker: w}).load()
+	(&setAsideFeature{setAsideStore: &w.aside}).load()
 	isReportedWithAMark := func() bool {
 		if err := os.WriteFile(w.files().unfilledMarkPath(theID), nil, 0o600); err != nil {
 			t.Fatal(err)
 		}
-		w.keepLeftovers(want)
+		w.aside.keepLeftovers(want)
 		return len(*w.aside.unlisted.Load()) > 0
 	}
 	if !isReportedWithAMark() {
@@ -169,7 +169,7 @@ func canceled(t *testing.T) context.Context {
 func TestAReplicaOfAnotherBranchIsSetAside(t *testing.T) {
 	w, v := losingReplica(t)
 	v.Config.Lineage, v.History = "l1", []uint32{1}
-	if err := w.keepBeforeOpen(v, "n1"); err != nil {
+	if err := w.aside.keepBeforeOpen(v, "n1"); err != nil {
 		t.Fatal(err)
 	}
 	expectAdoptable(t, w)

@@ -24,8 +24,23 @@ import (
 	"github.com/blockhouse-san/blockhouse/target"
 )
 
-// setAsideState is what the worker knows about its volume directory and the set-aside replicas in it.
-type setAsideState struct {
+// setAsideDeps is what the set-aside replicas need from the worker.
+type setAsideDeps struct {
+	*process
+	keys  *replicaKeys
+	stack func() deviceStack
+	// freeSpace returns the bytes that a rebuild may write.
+	freeSpace func() int64
+	// latestState returns the newest state from the control process, or nil.
+	latestState func() *desired
+	// isTracked reports whether the worker's loop has a volume. Only that loop may call it.
+	isTracked func(uuid string) bool
+}
+
+// setAsideStore decides which replicas of the volume directory are set aside, moves them, and keeps their list.
+type setAsideStore struct {
+	setAsideDeps
+
 	mu  sync.Mutex
 	all map[string]ipc.SetAside // by ID
 
@@ -42,107 +57,107 @@ type setAsideState struct {
 	unmounted atomic.Pointer[string]
 }
 
-func (a *setAsideState) update(change func(all map[string]ipc.SetAside)) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	if a.all == nil {
-		a.all = map[string]ipc.SetAside{}
+func (sa *setAsideStore) update(change func(all map[string]ipc.SetAside)) {
+	sa.mu.Lock()
+	defer sa.mu.Unlock()
+	if sa.all == nil {
+		sa.all = map[string]ipc.SetAside{}
 	}
-	change(a.all)
+	change(sa.all)
 }
 
 // has reports whether a set-aside replica has the given ID.
-func (a *setAsideState) has(id string) bool {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	_, ok := a.all[id]
+func (sa *setAsideStore) has(id string) bool {
+	sa.mu.Lock()
+	defer sa.mu.Unlock()
+	_, ok := sa.all[id]
 	return ok
 }
 
 // list returns the set-aside replicas, oldest first.
-func (a *setAsideState) list() []ipc.SetAside {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	return slices.SortedFunc(maps.Values(a.all), func(x, y ipc.SetAside) int {
+func (sa *setAsideStore) list() []ipc.SetAside {
+	sa.mu.Lock()
+	defer sa.mu.Unlock()
+	return slices.SortedFunc(maps.Values(sa.all), func(x, y ipc.SetAside) int {
 		return cmp.Or(x.Time.Compare(y.Time), strings.Compare(x.ID, y.ID))
 	})
 }
 
 // claimDirectory returns an error if the disk of the volume directory is not mounted (SAFETY §1.50).
-func (w *worker) claimDirectory() error {
-	w.aside.claiming.Lock()
-	defer w.aside.claiming.Unlock()
-	err := volumedir.Dir{Path: w.cfg.VolumeDir(), DataDir: w.cfg.DataDir}.Claim()
+func (sa *setAsideStore) claimDirectory() error {
+	sa.claiming.Lock()
+	defer sa.claiming.Unlock()
+	err := volumedir.Dir{Path: sa.cfg.VolumeDir(), DataDir: sa.cfg.DataDir}.Claim()
 	if errors.Is(err, volumedir.ErrUnmounted) {
-		w.aside.unmounted.Store(new(err.Error()))
+		sa.unmounted.Store(new(err.Error()))
 		return err
 	}
 	if err != nil { // a full disk must not keep the replicas closed
-		w.log.Warn("cannot verify the identity of the volume directory", zap.Error(err))
+		sa.log.Warn("cannot verify the identity of the volume directory", zap.Error(err))
 	}
-	w.aside.unmounted.Store(nil)
+	sa.unmounted.Store(nil)
 	return nil
 }
 
 // setAsideFeature reports the set-aside replicas and an unmounted volume directory.
 type setAsideFeature struct {
-	*worker
+	*setAsideStore
 	loaded bool
 }
 
 // load reads the volume directory once its disk is mounted, and completes interrupted moves. No
 // replica is opened while it runs for the first time.
-func (w *setAsideFeature) load() {
-	if w.loaded = w.claimDirectory() == nil; !w.loaded {
+func (sf *setAsideFeature) load() {
+	if sf.loaded = sf.claimDirectory() == nil; !sf.loaded {
 		return
 	}
-	files := w.files()
+	files := sf.files()
 	entries, err := os.ReadDir(files.dir)
-	w.aside.leftovers = map[string]bool{}
+	sf.leftovers = map[string]bool{}
 	for _, e := range entries {
-		if id, ok := strings.CutSuffix(e.Name(), setAsideSuffix); ok && w.vols[id] == nil {
-			err = errors.Join(err, w.finishSetAside(id))
+		if id, ok := strings.CutSuffix(e.Name(), setAsideSuffix); ok && !sf.isTracked(id) {
+			err = errors.Join(err, sf.finishSetAside(id))
 		}
 		if id, ok := strings.CutSuffix(e.Name(), filepath.Ext(files.replicaPath(""))); ok {
-			w.aside.leftovers[id] = true
+			sf.leftovers[id] = true
 		}
 	}
 	entries, _ = os.ReadDir(filepath.Join(files.dir, setAsideDir)) // most nodes do not have the directory
 	for _, e := range entries {
 		switch s, readErr := readDescription(files.setAsideFiles(e.Name()).descriptionPath()); {
 		case readErr == nil && s.ID == e.Name():
-			w.aside.update(func(all map[string]ipc.SetAside) { all[s.ID] = s })
+			sf.update(func(all map[string]ipc.SetAside) { all[s.ID] = s })
 		case !errors.Is(readErr, fs.ErrNotExist):
 			err = errors.Join(err, readErr)
 		}
 	}
 	if err != nil {
-		w.log.Error("cannot read all set-aside replicas", zap.Error(err))
+		sf.log.Error("cannot read all set-aside replicas", zap.Error(err))
 	}
 }
 
 func (*setAsideFeature) configure(*desired, []netip.AddrPort, *target.Config) {}
 func (*setAsideFeature) end()                                                 {}
 
-func (w *setAsideFeature) act(_ context.Context, want *desired, gate string, _ error) bool {
-	if !w.loaded || w.aside.unmounted.Load() != nil {
-		if w.load(); w.loaded {
-			w.link.Changed()
+func (sf *setAsideFeature) act(_ context.Context, want *desired, gate string, _ error) bool {
+	if !sf.loaded || sf.unmounted.Load() != nil {
+		if sf.load(); sf.loaded {
+			sf.link.Changed()
 		}
 	}
 	if gate != "serving" {
 		return false // without a lease, the state may be outdated
 	}
-	w.keepLeftovers(want)
-	for _, s := range w.aside.list() {
-		if !isRecorded(want, s.ID) || !w.aside.changing.TryLock() {
+	sf.keepLeftovers(want)
+	for _, s := range sf.list() {
+		if !isRecorded(want, s.ID) || !sf.changing.TryLock() {
 			continue
 		}
-		if err := w.removeSetAside(s); err != nil {
-			w.log.Warn("cannot remove the directory of an adopted replica", zap.String("id", s.ID), zap.Error(err))
-			w.aside.update(func(all map[string]ipc.SetAside) { delete(all, s.ID) })
+		if err := sf.removeSetAside(s); err != nil {
+			sf.log.Warn("cannot remove the directory of an adopted replica", zap.String("id", s.ID), zap.Error(err))
+			sf.update(func(all map[string]ipc.SetAside) { delete(all, s.ID) })
 		}
-		w.aside.changing.Unlock()
+		sf.changing.Unlock()
 	}
 	return false
 }
@@ -157,13 +172,13 @@ const (
 	maxReportedUnlisted = 256
 )
 
-func (w *setAsideFeature) report(d *ipc.StorageDetail) {
-	all := w.aside.list()
+func (sf *setAsideFeature) report(d *ipc.StorageDetail) {
+	all := sf.list()
 	r := ipc.SetAsideReport{Count: len(all), Oldest: all[:min(len(all), maxReportedSetAside)]}
-	if why := w.aside.unmounted.Load(); why != nil {
+	if why := sf.unmounted.Load(); why != nil {
 		r.Unmounted = *why
 	}
-	if ids := w.aside.unlisted.Load(); ids != nil {
+	if ids := sf.unlisted.Load(); ids != nil {
 		r.Unlisted = (*ids)[:min(len(*ids), maxReportedUnlisted)]
 	}
 	if r.Count > 0 || r.Unmounted != "" || len(r.Unlisted) > 0 {
@@ -175,41 +190,39 @@ func (w *setAsideFeature) report(d *ipc.StorageDetail) {
 const disputeTimeout = 15 * time.Second
 
 // lostDispute reports whether an operator has just chosen another replica of the volume.
-func (w *worker) lostDispute(id string) bool {
-	deadline, _ := w.aside.orders.Load(id)
+func (sa *setAsideStore) lostDispute(id string) bool {
+	deadline, _ := sa.orders.Load(id)
 	end, ok := deadline.(env.Boot)
-	return ok && w.clock.Now() < end
+	return ok && sa.clock.Now() < end
 }
 
 // handleSetAsideQuery handles ipc.TSetAside.
-func (w *worker) handleSetAsideQuery(q ipc.SetAsideRequest) (r ipc.SetAsideReply) {
+func (sa *setAsideStore) handleSetAsideQuery(q ipc.SetAsideRequest) (r ipc.SetAsideReply) {
 	var err error
 	switch q.Op {
 	case ipc.SetAsideList:
 	case ipc.SetAsideBegin:
-		w.aside.orders.Store(q.ID, w.clock.Now().Add(disputeTimeout))
-		w.checkVolume(q.ID)
+		sa.orders.Store(q.ID, sa.clock.Now().Add(disputeTimeout))
+		sa.checkVolume(q.ID)
 	case ipc.SetAsideRelease:
-		err = w.changeSetAside(q.ID, w.releaseSetAside)
+		err = sa.changeSetAside(q.ID, sa.releaseSetAside)
 	case ipc.SetAsideDiscard:
-		err = w.changeSetAside(q.ID, w.discardSetAside)
+		err = sa.changeSetAside(q.ID, sa.discardSetAside)
 	default:
 		err = fmt.Errorf("unknown operation %q", q.Op)
 	}
 	if err != nil {
 		r.Error = err.Error()
 	}
-	r.Replicas = w.aside.list()
+	r.Replicas = sa.list()
 	return r
 }
 
-func (w *worker) changeSetAside(id string, change func(ipc.SetAside) error) error {
-	w.aside.changing.Lock()
-	defer w.aside.changing.Unlock()
-	w.mu.Lock()
-	want := w.mu.want
-	w.mu.Unlock()
-	all := w.aside.list()
+func (sa *setAsideStore) changeSetAside(id string, change func(ipc.SetAside) error) error {
+	sa.changing.Lock()
+	defer sa.changing.Unlock()
+	want := sa.latestState()
+	all := sa.list()
 	i := slices.IndexFunc(all, func(s ipc.SetAside) bool { return s.ID == id })
 	switch {
 	case i < 0:

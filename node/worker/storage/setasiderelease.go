@@ -26,8 +26,8 @@ import (
 // releaseSetAside turns a set-aside replica into the only replica of a lost volume with the UUID s.ID,
 // which can then be adopted like any other. Every step can be repeated after a crash. The metadata
 // comes last, because that file makes the volume visible.
-func (w *worker) releaseSetAside(s ipc.SetAside) error {
-	to := w.files()
+func (sa *setAsideStore) releaseSetAside(s ipc.SetAside) error {
+	to := sa.files()
 	from := to.setAsideFiles(s.ID)
 	if !isMissing(to.replicaPath(s.ID)) {
 		return nil
@@ -37,7 +37,7 @@ func (w *worker) releaseSetAside(s ipc.SetAside) error {
 		return err
 	}
 	if key := from.keyFile(s.Volume); key.Encrypted() {
-		if err := w.keys.copy(context.Background(), key, to.keyFile(s.ID)); err != nil {
+		if err := sa.keys.copy(context.Background(), key, to.keyFile(s.ID)); err != nil {
 			return fmt.Errorf("unlock the encrypted replica: %w", err)
 		}
 	}
@@ -48,7 +48,7 @@ func (w *worker) releaseSetAside(s ipc.SetAside) error {
 	if err := moveFiles(from.layerFiles(s.Volume), to.layerFiles(s.ID)); err != nil {
 		return err
 	}
-	if err := createSoleMetadata(from.replicaPath(s.ID), s, w.cfg.Name); err != nil {
+	if err := createSoleMetadata(from.replicaPath(s.ID), s, sa.cfg.Name); err != nil {
 		return err
 	}
 	return moveFiles([]string{from.replicaPath(s.ID)}, []string{to.replicaPath(s.ID)})

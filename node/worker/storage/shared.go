@@ -154,7 +154,7 @@ func (w *worker) releaseShared(ctx context.Context, want *desired, v *volume, re
 	w.wg.Go(func() {
 		fctx, cancel := context.WithTimeout(ctx, openShared)
 		defer cancel()
-		err := w.lvSettings(rec).Free(fctx, u.Base().Group)
+		err := w.reps.lvSettings(rec).Free(fctx, u.Base().Group)
 		if err == nil {
 			v.freed.Store(rec.Config.Epoch)
 		}
@@ -204,16 +204,16 @@ func (g *VolumeGate) leased(under uint64, valid func(uint64, env.Boot) error) fu
 const openShared = 15 * time.Second
 
 // lvSettings returns the settings for finding and opening a volume's logical volume.
-func (w *worker) lvSettings(v *fsmstorage.Volume) lvmap.Here {
+func (rs *replicas) lvSettings(v *fsmstorage.Volume) lvmap.Here {
 	if !v.Reaches() {
-		recorded, _ := volumedir.RecordedLV(w.cfg.VolumeDir(), v.Config.UUID) // checkLVIdentity reports an error
+		recorded, _ := volumedir.RecordedLV(rs.cfg.VolumeDir(), v.Config.UUID) // checkLVIdentity reports an error
 		return lvmap.Here{Size: v.Config.Size, Recorded: recorded}
 	}
 	u, err := storeurl.Parse(v.Store)
 	if err != nil {
 		return lvmap.Here{Size: v.Config.Size}
 	}
-	return lvmap.Here{DLM: filepath.Join(w.cfg.RunDir, dlm.SocketName), Cluster: w.reps.members().Name, ID: v.LV,
+	return lvmap.Here{DLM: filepath.Join(rs.cfg.RunDir, dlm.SocketName), Cluster: rs.members().Name, ID: v.LV,
 		Size: v.Config.Size, Owner: lockd.ServedOwner, Note: u.Base().Volume + ": clusterd, for volume " + v.Name}
 }
 

@@ -38,7 +38,7 @@ func (k *snapshotKeeper) compareSnapshots(ctx context.Context, local []snap.Snap
 	for i, l := range slices.Backward(local) {
 		err := k.compareSnapshot(ctx, l, local[i+1:], from, pace)
 		if err != nil && ctx.Err() == nil && !errors.Is(sourceError(err), snapdata.ErrNotFound) {
-			k.w.log.Warn("cannot compare a snapshot with the other replicas", zap.String("uuid", k.m.uuid),
+			k.service.log.Warn("cannot compare a snapshot with the other replicas", zap.String("uuid", k.m.uuid),
 				zap.Uint64("snapshot", l.ID), zap.Error(err))
 			complete = false
 		}
@@ -48,7 +48,7 @@ func (k *snapshotKeeper) compareSnapshots(ctx context.Context, local []snap.Snap
 
 func (k *snapshotKeeper) compareSnapshot(ctx context.Context, l snap.Snapshot, newer []snap.Snapshot, from string,
 	pace func(int) error) error {
-	s := k.w.stateOf(k.m.uuid)
+	s := k.service.reps.stateOf(k.m.uuid)
 	own, err := s.localSnapshot(l.ID)
 	if err != nil {
 		return err
@@ -61,7 +61,7 @@ func (k *snapshotKeeper) compareSnapshot(ctx context.Context, l snap.Snapshot, n
 	nodes := []string{s.want.node}
 	for _, node := range x.Nodes {
 		if node != s.want.node && s.rec.Config.InSync(node) {
-			nodes, c.sources = append(nodes, node), append(c.sources, k.w.snapshotPeer(node).Source(k.m.uuid, l.ID, own.Info()))
+			nodes, c.sources = append(nodes, node), append(c.sources, k.service.snapshotPeer(node).Source(k.m.uuid, l.ID, own.Info()))
 		}
 	}
 	c.chosen = slices.Index(nodes, from)
@@ -90,7 +90,7 @@ func (k *snapshotKeeper) repairFrom(ctx context.Context, id uint64, c *snapshotC
 	if !slices.ContainsFunc(c.wrong, func(ranges []block.Extent) bool { return len(ranges) > 0 }) {
 		return nil
 	}
-	k.w.log.Warn("repairing a snapshot that differs from the other replicas", zap.String("uuid", k.m.uuid),
+	k.service.log.Warn("repairing a snapshot that differs from the other replicas", zap.String("uuid", k.m.uuid),
 		zap.Uint64("snapshot", id))
 	k.changing.Lock()
 	defer k.changing.Unlock()

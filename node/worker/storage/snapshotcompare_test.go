@@ -14,12 +14,13 @@ func TestComparisonNeedsTheChosenReplica(t *testing.T) {
 		t.Fatal(err)
 	}
 	rec.Snapshots = []fsmstorage.Snapshot{{ID: 1, State: fsmstorage.SnapshotReady, Nodes: []string{"n1", "n2"}}}
-	k.w = testWorker(t)
-	rep := newReplica(t, k.w, rec, layer)
+	w := testWorker(t)
+	k.service = &w.snapshots
+	rep := newReplica(t, w, rec, layer)
 	defer rep.Close()
 	k.m.rep = rep
-	k.w.reps.list = map[string]*localReplica{theID: k.m}
-	k.w.reps.want = &desired{node: "n1",
+	k.service.reps.list = map[string]*localReplica{theID: k.m}
+	k.service.reps.want = &desired{node: "n1",
 		storage: fsmstorage.State{Volumes: map[string]*fsmstorage.Volume{theID: rec}}}
 	local, _ := layer.Status()
 	for from, want := range map[string]bool{"": true, "n1": true, "n2": false} { // only n1 is in sync

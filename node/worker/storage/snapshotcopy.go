@@ -55,23 +55,23 @@ func (k *snapshotKeeper) runCopyJob(ctx context.Context, s volumeState, pins fsm
 // do not hold up the others.
 func (k *snapshotKeeper) copyOne(ctx context.Context) (err error) {
 	select {
-	case k.w.snapshots.copying <- struct{}{}:
-		defer func() { <-k.w.snapshots.copying }()
+	case k.service.copying <- struct{}{}:
+		defer func() { <-k.service.copying }()
 	case <-ctx.Done():
 		return ctx.Err()
 	}
 	for failed := map[uint64]bool{}; ; {
-		s := k.w.stateOf(k.m.uuid)
+		s := k.service.reps.stateOf(k.m.uuid)
 		local, open := k.m.snapshots.Status()
 		if s.rec == nil || !open {
 			return err
 		}
-		c, ok := nextCopy(s, k.w.snapshots.pinsIn(s.want), local.Snapshots, failed)
+		c, ok := nextCopy(s, k.service.pinsIn(s.want), local.Snapshots, failed)
 		if !ok {
 			return err
 		}
 		if err = k.copySnapshot(ctx, c); err == nil {
-			k.w.log.Info("copied a snapshot from another replica", zap.String("volume", s.rec.Name),
+			k.service.log.Info("copied a snapshot from another replica", zap.String("volume", s.rec.Name),
 				zap.String("snapshot", c.snapshot.Name), zap.Bool("repair", c.base == 0))
 		}
 		failed[c.snapshot.ID] = true
@@ -88,10 +88,10 @@ func (k *snapshotKeeper) copySnapshot(ctx context.Context, c snapshotCopy) error
 	if err != nil {
 		return err
 	}
-	t.budget = &k.w.budget
+	t.budget = k.service.budget
 	total, data, err := t.measure(ctx)
 	if err == nil {
-		err = k.w.snapshots.space.Admit(data)
+		err = k.service.space.Admit(data)
 	}
 	if err != nil {
 		return err
@@ -113,7 +113,7 @@ func (k *snapshotKeeper) copySnapshot(ctx context.Context, c snapshotCopy) error
 }
 
 func (k *snapshotKeeper) transferFor(ctx context.Context, c snapshotCopy) (snapshotTransfer, error) {
-	from, err := k.w.openSnapshot(k.m.uuid, c.snapshot.ID)
+	from, err := k.service.openSnapshot(k.m.uuid, c.snapshot.ID)
 	if err != nil || c.base != 0 {
 		return changesSince(from, c.base), err
 	}

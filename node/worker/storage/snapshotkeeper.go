@@ -7,7 +7,6 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
-	"time"
 
 	"go.uber.org/zap"
 
@@ -24,11 +23,11 @@ import (
 // discarded cluster state and is recorded again, while one without a label is a leftover. The same
 // applies if the record shows the snapshot as lost because it does not know this copy.
 type snapshotKeeper struct {
-	w        *worker
+	service  *snapshotService
 	m        *localReplica
 	kick     chan struct{}      // something has changed
 	tick     chan struct{}      // the used space may have changed
-	wokenFor *fsmstorage.Volume // guarded by snapshotState.mu
+	wokenFor *fsmstorage.Volume // guarded by snapshotService.mu
 
 	taking, copying, rollingBack, scrubbing, measuring snapshotJob
 	// changing is held during an import or a repair, because the layer allows only one at a time.
@@ -85,14 +84,14 @@ func (k *snapshotKeeper) run(ctx context.Context) {
 			k.settled = keeperInputs{}
 		case <-k.tick:
 		}
-		s := k.w.stateOf(k.m.uuid)
+		s := k.service.reps.stateOf(k.m.uuid)
 		if s.rec == nil || s.local != k.m || !hasSnapshotWork(s.rec, k.m) {
 			return
 		}
 		text := ""
 		if err := k.step(ctx, s); err != nil && ctx.Err() == nil {
 			if text = err.Error(); text != k.lastError {
-				k.w.log.Warn("cannot update the snapshots of a replica", zap.String("volume", s.rec.Name), zap.Error(err))
+				k.service.log.Warn("cannot update the snapshots of a replica", zap.String("volume", s.rec.Name), zap.Error(err))
 			}
 		}
 		k.lastError = text
@@ -101,7 +100,7 @@ func (k *snapshotKeeper) run(ctx context.Context) {
 
 func (k *snapshotKeeper) step(ctx context.Context, s volumeState) error {
 	// Without a lease, the state may be outdated.
-	if k.w.gate.State() != "serving" {
+	if k.service.gate.State() != "serving" {
 		return nil
 	}
 	k.runPrimaryJobs(ctx, s)
@@ -112,7 +111,7 @@ func (k *snapshotKeeper) step(ctx context.Context, s volumeState) error {
 	requests := k.m.scrubRequests.Load()
 	scrub := k.m.snapshotScrub.Load()
 	local, open := k.m.snapshots.Status()
-	pins, pinsVersion := k.w.snapshots.versionedPins(s.want)
+	pins, pinsVersion := k.service.versionedPins(s.want)
 	inputs := keeperInputs{s.rec, pinsVersion, s.want.storage.ExceedsAllowance(s.rec), local}
 	if inputs.equal(&k.settled) && !k.hasJob() {
 		return nil
@@ -123,7 +122,7 @@ func (k *snapshotKeeper) step(ctx context.Context, s volumeState) error {
 		evictFirst(s.rec, ranks)
 	}
 	k.m.snapshots.SetRanks(ranks)
-	if !open || k.w.stateOf(k.m.uuid).rec != s.rec {
+	if !open || k.service.reps.stateOf(k.m.uuid).rec != s.rec {
 		return nil // local may be ahead of the record, and the new record wakes the keeper
 	}
 	k.runCopyJob(ctx, s, pins, local)
@@ -136,19 +135,11 @@ func (k *snapshotKeeper) step(ctx context.Context, s volumeState) error {
 
 	news, err := k.reconcile(s.want.node, s.rec, pins, local.Snapshots)
 	if len(news.Held)+len(news.Gone)+len(news.Found) > 0 {
-		return errors.Join(err, k.w.requestWithin(ctx, ipc.SnapshotCopies, news))
+		return errors.Join(err, k.service.requestWithin(ctx, ipc.SnapshotCopies, news))
 	}
 	if err == nil && !k.hasJob() {
 		k.settled = inputs
 	}
-	return err
-}
-
-// requestWithin sends a request to the leader, and gives up if there is no reply in time.
-func (w *worker) requestWithin(ctx context.Context, kind string, body any) error {
-	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
-	defer cancel()
-	_, err := w.link.Request(ctx, kind, body)
 	return err
 }
 
@@ -161,7 +152,7 @@ func (k *snapshotKeeper) runPrimaryJobs(ctx context.Context, s volumeState) {
 		k.taking.stop()
 	case primary && k.m.rep.State().Role == core.Serving:
 		k.taking.ensure(ctx, creating.ID, k.wake, func(ctx context.Context) error {
-			return k.w.takeSnapshot(ctx, k.m.uuid, creating)
+			return k.service.takeSnapshot(ctx, k.m.uuid, creating)
 		})
 	}
 	if r := s.rec.Rollback; r == nil || r.Paused || creating != nil || !primary {
@@ -182,7 +173,7 @@ func (k *snapshotKeeper) runMeasureJob(ctx context.Context, quota int64, local s
 		for ctx.Err() == nil {
 			k.layout.Store(new(k.m.snapshots.Layout(ctx)))
 			k.wake()
-			_ = k.w.clock.Sleep(ctx, snapshotInterval) // the loop checks the context
+			_ = k.service.clock.Sleep(ctx, snapshotInterval) // the loop checks the context
 		}
 		return nil
 	})
@@ -262,6 +253,6 @@ func (k *snapshotKeeper) report(local snap.Status) *ipc.SnapshotReport {
 func (k *snapshotKeeper) publish(r *ipc.SnapshotReport) {
 	if !reflect.DeepEqual(r, k.m.snapshotReport.Load()) {
 		k.m.snapshotReport.Store(r)
-		k.w.checkVolume(k.m.uuid)
+		k.service.checkVolume(k.m.uuid)
 	}
 }

@@ -85,9 +85,9 @@ func TestASnapshotWithOnlyItsProvisionalLabel(t *testing.T) {
 // keeperWithSnapshots returns the keeper of a volume with n labeled snapshots, and a function that runs one step.
 func keeperWithSnapshots(t *testing.T, n uint64) (*snapshotKeeper, func()) {
 	k, rec := testKeeper(t)
-	k.w = testWorker(t)
-	k.w.gate = NewNodeGate(k.w.clock, time.Second)
-	k.w.gate.Extend(env.Boot(time.Hour), 1)
+	k.service = &testWorker(t).snapshots
+	k.service.gate = NewNodeGate(k.service.clock, time.Second)
+	k.service.gate.Extend(env.Boot(time.Hour), 1)
 	for id := uint64(1); id <= n; id++ {
 		layer := k.m.snapshots
 		if err := errors.Join(layer.Prepare(id), layer.Cut(t.Context(), id, nil), layer.Commit(t.Context(), id, 1<<20)); err != nil {
@@ -95,9 +95,9 @@ func keeperWithSnapshots(t *testing.T, n uint64) (*snapshotKeeper, func()) {
 		}
 		rec.Snapshots = append(rec.Snapshots, fsmstorage.Snapshot{ID: id, Name: "s", State: fsmstorage.SnapshotReady, Nodes: []string{"n1"}})
 	}
-	k.w.reps.want = &desired{node: "n1", storage: fsmstorage.State{Volumes: map[string]*fsmstorage.Volume{theID: rec}}}
+	k.service.reps.want = &desired{node: "n1", storage: fsmstorage.State{Volumes: map[string]*fsmstorage.Volume{theID: rec}}}
 	step := func() {
-		if err := k.step(t.Context(), k.w.stateOf(theID)); err != nil {
+		if err := k.step(t.Context(), k.service.reps.stateOf(theID)); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -125,11 +125,11 @@ func TestAnIdleKeeperOnlyChecksForChanges(t *testing.T) {
 	if step(); k.m.snapshotReport.Load().Used <= used {
 		t.Errorf("the report still shows %d bytes after a write", used)
 	}
-	rec := k.w.stateOf(theID).rec.Clone()
+	rec := k.service.reps.stateOf(theID).rec.Clone()
 	rec.Snapshots[0].Removed = true
 	clone := &fsmstorage.Volume{Origin: &fsmstorage.Origin{Volume: theID, Snapshot: 1}}
 	for _, volumes := range []map[string]*fsmstorage.Volume{{theID: &rec, "clone": clone}, {theID: &rec}} {
-		k.w.reps.want = &desired{node: "n1", storage: fsmstorage.State{Volumes: volumes}}
+		k.service.reps.want = &desired{node: "n1", storage: fsmstorage.State{Volumes: volumes}}
 		step()
 		if volumes["clone"] != nil {
 			step() // settles after the new label

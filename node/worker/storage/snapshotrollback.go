@@ -16,15 +16,15 @@ import (
 // depend on how far an earlier attempt got, so a new primary simply starts again.
 func (k *snapshotKeeper) rollBack(ctx context.Context, r *fsmstorage.Rollback) error {
 	k.rollingBack.begin(r.To, 0)
-	s := k.w.stateOf(k.m.uuid)
+	s := k.service.reps.stateOf(k.m.uuid)
 	if s.rec == nil {
 		return nil
 	}
-	volume, err := k.w.openWithheld(ctx, k.m, r.Undo)
+	volume, err := k.service.openWithheld(ctx, k.m, r.Undo)
 	if err != nil {
 		return err
 	}
-	from, err := k.w.openSnapshot(k.m.uuid, r.To)
+	from, err := k.service.openSnapshot(k.m.uuid, r.To)
 	if err != nil {
 		return err
 	}
@@ -52,7 +52,7 @@ func (k *snapshotKeeper) rollBack(ctx context.Context, r *fsmstorage.Rollback) e
 	if err := volume.Flush(ctx); err != nil {
 		return err
 	}
-	return k.w.requestWithin(ctx, ipc.RollbackEnd,
+	return k.service.requestWithin(ctx, ipc.RollbackEnd,
 		fsmstorage.RollbackEnd{UUID: k.m.uuid, Undo: r.Undo, Node: s.want.node, Lineage: s.rec.Config.Lineage})
 }
 

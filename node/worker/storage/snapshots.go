@@ -3,12 +3,15 @@ package storage
 import (
 	"context"
 	"maps"
+	"net/http"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/block/snap"
+	"github.com/blockhouse-san/blockhouse/internal/budget"
 	"github.com/blockhouse-san/blockhouse/internal/env"
+	"github.com/blockhouse-san/blockhouse/internal/multihome"
 	fsmstorage "github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/worker/peernet"
 )
@@ -19,8 +22,22 @@ import (
 // snapshotInterval is how often the free space is checked and the used space is reported.
 const snapshotInterval = time.Second
 
-// snapshotState is the worker's state for snapshots.
-type snapshotState struct {
+// snapshotDeps is what the snapshots need from the worker.
+type snapshotDeps struct {
+	*process
+	reps    *replicas
+	gate    *NodeGate
+	network *multihome.Network
+	budget  *budget.Budget
+	// addLocalRoutes adds the routes of other subjects to the socket for the control process.
+	addLocalRoutes func(context.Context, *http.ServeMux)
+}
+
+// snapshotService takes, copies, scrubs and serves the snapshots of the local replicas. It also writes the data of
+// imports and restores, which arrives on the same connections.
+type snapshotService struct {
+	snapshotDeps
+
 	space *snap.Space
 	net   snapshotNet
 	// copying limits the number of snapshots that this node copies from others at the same time.
@@ -37,48 +54,48 @@ type snapshotState struct {
 }
 
 // init prepares s for the volume directory dir.
-func (s *snapshotState) init(dir string) (err error) {
-	s.keepers, s.copying = map[string]*snapshotKeeper{}, make(chan struct{}, maxSnapshotCopies)
-	s.net.incoming = peernet.NewHandoff()
-	s.space, err = newSnapshotSpace(dir)
+func (ss *snapshotService) init(dir string) (err error) {
+	ss.keepers, ss.copying = map[string]*snapshotKeeper{}, make(chan struct{}, maxSnapshotCopies)
+	ss.net.incoming = peernet.NewHandoff()
+	ss.space, err = newSnapshotSpace(dir)
 	return err
 }
 
-// wake makes the keeper of a volume check it, if there is one.
-func (s *snapshotState) wake(uuid string) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if k := s.keepers[uuid]; k != nil {
+// wakeKeeper makes the keeper of a volume check it, if there is one.
+func (ss *snapshotService) wakeKeeper(uuid string) {
+	ss.mu.Lock()
+	defer ss.mu.Unlock()
+	if k := ss.keepers[uuid]; k != nil {
 		k.wake()
 	}
 }
 
 // pinsIn returns the pins of a state, which are computed once for all volumes.
-func (s *snapshotState) pinsIn(want *desired) fsmstorage.Pins {
-	pins, _ := s.versionedPins(want)
+func (ss *snapshotService) pinsIn(want *desired) fsmstorage.Pins {
+	pins, _ := ss.versionedPins(want)
 	return pins
 }
 
 // versionedPins is like pinsIn, and also returns a number that is the same only for equal pins.
-func (s *snapshotState) versionedPins(want *desired) (fsmstorage.Pins, uint64) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.pinsOf != want {
+func (ss *snapshotService) versionedPins(want *desired) (fsmstorage.Pins, uint64) {
+	ss.mu.Lock()
+	defer ss.mu.Unlock()
+	if ss.pinsOf != want {
 		pins := want.storage.Pins()
-		if !maps.Equal(pins, s.pins) {
-			s.pinsVersion++
+		if !maps.Equal(pins, ss.pins) {
+			ss.pinsVersion++
 		}
-		s.pins, s.pinsOf = pins, want
+		ss.pins, ss.pinsOf = pins, want
 	}
-	return s.pins, s.pinsVersion
+	return ss.pins, ss.pinsVersion
 }
 
 // tick makes every keeper check whether its inputs have changed without a notification. One timer for all of
 // them wakes the process only once.
-func (s *snapshotState) tick() {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	for _, k := range s.keepers {
+func (ss *snapshotService) tick() {
+	ss.mu.Lock()
+	defer ss.mu.Unlock()
+	for _, k := range ss.keepers {
 		select {
 		case k.tick <- struct{}{}:
 		default:
@@ -95,10 +112,10 @@ type volumeState struct {
 }
 
 // stateOf returns the state of a volume. Any goroutine may call it.
-func (w *worker) stateOf(uuid string) volumeState {
-	w.reps.mu.Lock()
-	defer w.reps.mu.Unlock()
-	s := volumeState{want: w.reps.want, local: w.reps.list[uuid], changed: w.reps.advanced}
+func (rs *replicas) stateOf(uuid string) volumeState {
+	rs.mu.Lock()
+	defer rs.mu.Unlock()
+	s := volumeState{want: rs.want, local: rs.list[uuid], changed: rs.advanced}
 	if s.want != nil {
 		s.rec = s.want.storage.Volumes[uuid]
 	}
@@ -107,46 +124,46 @@ func (w *worker) stateOf(uuid string) volumeState {
 
 // awaitRecord returns the state of a volume once its record satisfies ok, or after a short time. A
 // request from another process can be ahead of this worker's state.
-func (w *worker) awaitRecord(uuid string, ok func(*fsmstorage.Volume) bool) volumeState {
+func (ss *snapshotService) awaitRecord(uuid string, ok func(*fsmstorage.Volume) bool) volumeState {
 	for timeout := time.After(3 * time.Second); ; {
-		s := w.stateOf(uuid)
+		s := ss.reps.stateOf(uuid)
 		if s.rec != nil && ok(s.rec) {
 			return s
 		}
 		select {
 		case <-s.changed:
 		case <-timeout:
-			return w.stateOf(uuid)
-		case <-w.stopping:
+			return ss.reps.stateOf(uuid)
+		case <-ss.stopping:
 			return s
 		}
 	}
 }
 
 // superviseSnapshots starts the keepers, and wakes those whose records have changed.
-func (w *worker) superviseSnapshots(ctx context.Context) {
-	w.wg.Go(func() { w.serveSnapshots(ctx) })
-	w.wg.Go(func() {
-		for w.clock.Sleep(ctx, snapshotInterval) == nil {
-			w.snapshots.space.Measure(ctx)
+func (ss *snapshotService) superviseSnapshots(ctx context.Context) {
+	ss.wg.Go(func() { ss.serveSnapshots(ctx) })
+	ss.wg.Go(func() {
+		for ss.clock.Sleep(ctx, snapshotInterval) == nil {
+			ss.space.Measure(ctx)
 		}
 	})
-	w.wg.Go(func() {
-		for w.clock.Sleep(ctx, snapshotInterval) == nil {
-			w.snapshots.tick()
+	ss.wg.Go(func() {
+		for ss.clock.Sleep(ctx, snapshotInterval) == nil {
+			ss.tick()
 		}
 	})
 	for ctx.Err() == nil {
-		began := w.clock.Now()
-		w.reps.mu.Lock()
-		want, changed, list := w.reps.want, w.reps.advanced, maps.Clone(w.reps.list)
-		w.reps.mu.Unlock()
+		began := ss.clock.Now()
+		ss.reps.mu.Lock()
+		want, changed, list := ss.reps.want, ss.reps.advanced, maps.Clone(ss.reps.list)
+		ss.reps.mu.Unlock()
 		for id, m := range list {
 			if rec := want.storage.Volumes[id]; rec != nil && hasSnapshotWork(rec, m) {
-				w.ensureKeeper(ctx, m, rec)
+				ss.ensureKeeper(ctx, m, rec)
 			}
 		}
-		env.Throttle(ctx, w.clock, began)
+		env.Throttle(ctx, ss.clock, began)
 		select {
 		case <-ctx.Done():
 		case <-changed:
@@ -159,19 +176,18 @@ func hasSnapshotWork(rec *fsmstorage.Volume, m *localReplica) bool {
 	return len(rec.Snapshots) > 0 || m.snapshots != nil && !m.snapshots.Empty()
 }
 
-func (w *worker) ensureKeeper(ctx context.Context, m *localReplica, rec *fsmstorage.Volume) {
-	s := &w.snapshots
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	k := s.keepers[m.uuid]
+func (ss *snapshotService) ensureKeeper(ctx context.Context, m *localReplica, rec *fsmstorage.Volume) {
+	ss.mu.Lock()
+	defer ss.mu.Unlock()
+	k := ss.keepers[m.uuid]
 	if k == nil {
-		k = &snapshotKeeper{w: w, m: m, kick: make(chan struct{}, 1), tick: make(chan struct{}, 1)}
-		s.keepers[m.uuid] = k
-		w.wg.Go(func() {
+		k = &snapshotKeeper{service: ss, m: m, kick: make(chan struct{}, 1), tick: make(chan struct{}, 1)}
+		ss.keepers[m.uuid] = k
+		ss.wg.Go(func() {
 			k.run(ctx)
-			s.mu.Lock()
-			defer s.mu.Unlock()
-			delete(s.keepers, m.uuid)
+			ss.mu.Lock()
+			defer ss.mu.Unlock()
+			delete(ss.keepers, m.uuid)
 		})
 	}
 	if k.wokenFor != rec {

@@ -27,45 +27,45 @@ const (
 )
 
 // scrubSnapshots passes a request to all replicas of a volume that has snapshots. It does not block.
-func (w *worker) scrubSnapshots(ctx context.Context, q ipc.Scrub) {
-	s := w.stateOf(q.UUID)
+func (ss *snapshotService) scrubSnapshots(ctx context.Context, q ipc.Scrub) {
+	s := ss.reps.stateOf(q.UUID)
 	if s.rec == nil || len(s.rec.Snapshots) == 0 || q.Accept != "" {
 		return
 	}
-	w.queueSnapshotScrub(q)
+	ss.queueSnapshotScrub(q)
 	for _, node := range s.rec.Config.ISR {
 		if node == s.want.node {
 			continue
 		}
-		w.wg.Go(func() {
+		ss.wg.Go(func() {
 			body, err := json.Marshal(q)
 			if err == nil {
-				err = w.snapshotPeer(node).Do(ctx, http.MethodPost, scrubPath, body, nil)
+				err = ss.snapshotPeer(node).Do(ctx, http.MethodPost, scrubPath, body, nil)
 			}
 			if err != nil {
-				w.log.Warn("cannot request the scrub of a replica's snapshots", zap.String("volume", s.rec.Name),
+				ss.log.Warn("cannot request the scrub of a replica's snapshots", zap.String("volume", s.rec.Name),
 					zap.String("node", node), zap.Error(err))
 			}
 		})
 	}
 }
 
-func (w *worker) handleSnapshotScrub(rw http.ResponseWriter, r *http.Request) {
+func (ss *snapshotService) handleSnapshotScrub(rw http.ResponseWriter, r *http.Request) {
 	var q ipc.Scrub
 	err := json.NewDecoder(http.MaxBytesReader(rw, r.Body, 4096)).Decode(&q)
 	if err == nil {
-		w.queueSnapshotScrub(q)
+		ss.queueSnapshotScrub(q)
 	}
 	snapdata.Respond(rw, nil, err)
 }
 
-func (w *worker) queueSnapshotScrub(q ipc.Scrub) {
-	m := w.stateOf(q.UUID).local
+func (ss *snapshotService) queueSnapshotScrub(q ipc.Scrub) {
+	m := ss.reps.stateOf(q.UUID).local
 	// A pass that continues must repeat only what a restart of this worker has forgotten.
 	if m != nil && (q.Resume == nil || m.scrubRequests.Load() == 0) {
 		m.snapshotScrub.Store(&q)
 		m.scrubRequests.Add(1)
-		w.snapshots.wake(q.UUID)
+		ss.wakeKeeper(q.UUID)
 	}
 }
 
@@ -88,7 +88,7 @@ func (k *snapshotKeeper) runScrubJob(ctx context.Context) {
 			endStep()
 			endStep = func() {}
 			if err = limit.WaitN(ctx, n); err == nil {
-				endStep, err = k.w.budget.Acquire(ctx, int64(n))
+				endStep, err = k.service.budget.Acquire(ctx, int64(n))
 			}
 			return err
 		}
@@ -100,7 +100,7 @@ func (k *snapshotKeeper) runScrubJob(ctx context.Context) {
 			}
 			if err != nil && ctx.Err() == nil && !errors.Is(err, snap.ErrNotFound) {
 				complete = false
-				k.w.log.Warn("cannot scrub a snapshot", zap.String("uuid", k.m.uuid), zap.Uint64("snapshot", l.ID), zap.Error(err))
+				k.service.log.Warn("cannot scrub a snapshot", zap.String("uuid", k.m.uuid), zap.Uint64("snapshot", l.ID), zap.Error(err))
 			}
 		}
 		if q.Compares() && !k.compareSnapshots(ctx, local.Snapshots, q.From, pace) {

@@ -94,21 +94,21 @@ func (s localSource) Changed(ctx context.Context, since uint64, off, n int64) ([
 // anySource reads a snapshot from whichever replica can supply it.
 type anySource struct {
 	block.RefuseWrites
-	w      *worker
-	volume string
-	id     uint64
-	info   block.Info
+	service *snapshotService
+	volume  string
+	id      uint64
+	info    block.Info
 }
 
 // openSnapshot returns a snapshot of any volume in the cluster. It does not block. While no replica
 // that has the snapshot is reachable, the errors of the result match block.ErrUnreachable.
-func (w *worker) openSnapshot(volume string, id uint64) (snapdata.Source, error) {
-	s := w.stateOf(volume)
+func (ss *snapshotService) openSnapshot(volume string, id uint64) (snapdata.Source, error) {
+	s := ss.reps.stateOf(volume)
 	x, err := s.readySnapshot(id)
 	if err != nil {
 		return nil, err
 	}
-	return &anySource{w: w, volume: volume, id: id, info: block.Info{Size: x.Size, BlockSize: s.rec.Config.BlockSize,
+	return &anySource{service: ss, volume: volume, id: id, info: block.Info{Size: x.Size, BlockSize: s.rec.Config.BlockSize,
 		PhysBlock: snap.BlockSize, Caps: block.Caps{Thin: true, UnmapZeroes: true, ReadOnly: true}}}, nil
 }
 
@@ -129,7 +129,7 @@ func (s volumeState) holders(x *fsmstorage.Snapshot) []string {
 // try calls read for one holder after the other until it succeeds. It returns the error that is most
 // likely to be temporary.
 func (a *anySource) try(ctx context.Context, read func(context.Context, snapdata.Source) error) error {
-	s := a.w.stateOf(a.volume)
+	s := a.service.reps.stateOf(a.volume)
 	x, failure := s.readySnapshot(a.id)
 	if failure != nil {
 		return failure
@@ -162,7 +162,7 @@ func (a *anySource) tryHolder(ctx context.Context, s volumeState, node string, l
 		ctx, cancel = context.WithTimeout(ctx, holderTimeout)
 		defer cancel()
 	}
-	return read(ctx, a.w.snapshotPeer(node).Source(a.volume, a.id, a.info))
+	return read(ctx, a.service.snapshotPeer(node).Source(a.volume, a.id, a.info))
 }
 
 func (a *anySource) Info() block.Info { return a.info }

@@ -51,8 +51,8 @@ type heldCut struct {
 var errOtherAttempt = errors.New("another attempt to take the snapshot has started")
 
 // handleCutRequest runs a step on the local replica.
-func (w *worker) handleCutRequest(ctx context.Context, q cutRequest) (none fsmstorage.SnapshotCut, err error) {
-	s := w.awaitRecord(q.Volume, func(v *fsmstorage.Volume) bool { return v.LastSnapshot >= q.ID })
+func (ss *snapshotService) handleCutRequest(ctx context.Context, q cutRequest) (none fsmstorage.SnapshotCut, err error) {
+	s := ss.awaitRecord(q.Volume, func(v *fsmstorage.Volume) bool { return v.LastSnapshot >= q.ID })
 	switch {
 	case s.rec == nil || s.local == nil:
 		return none, errors.New("the replica is not open")
@@ -68,7 +68,7 @@ func (w *worker) handleCutRequest(ctx context.Context, q cutRequest) (none fsmst
 	case stepPrepare:
 		return none, s.local.prepareSnapshot(q)
 	case stepHold:
-		return none, w.holdWrites(ctx, s, q)
+		return none, ss.holdWrites(ctx, s, q)
 	case stepCut:
 		if c.hold == nil || c.hold.attempt != q.Attempt {
 			return none, errOtherAttempt
@@ -106,10 +106,10 @@ func (m *localReplica) commitSnapshot(ctx context.Context, creating fsmstorage.S
 }
 
 // holdWrites returns when no write to the volume is in flight.
-func (w *worker) holdWrites(ctx context.Context, s volumeState, q cutRequest) error {
+func (ss *snapshotService) holdWrites(ctx context.Context, s volumeState, q cutRequest) error {
 	m := s.local
 	if r := s.rec.Rollback; r != nil { // the undo snapshot must have the last write of every host
-		if _, err := w.openWithheld(ctx, m, r.Undo); err != nil {
+		if _, err := ss.openWithheld(ctx, m, r.Undo); err != nil {
 			return err
 		}
 	}
@@ -122,7 +122,7 @@ func (w *worker) holdWrites(ctx context.Context, s volumeState, q cutRequest) er
 		once.Do(func() { released <- abort })
 	}}
 	m.cut.hold = h
-	w.wg.Go(func() {
+	ss.wg.Go(func() {
 		defer close(h.done)
 		cut, hold, err := m.rep.Snapshot(context.WithoutCancel(ctx), q.ID, func(limit context.Context) error {
 			close(held)

@@ -32,7 +32,7 @@ const (
 
 // takeSnapshot takes a snapshot and reports the result until ctx ends, which happens when the record
 // shows a result.
-func (w *worker) takeSnapshot(ctx context.Context, volume string, s *fsmstorage.Snapshot) error {
+func (ss *snapshotService) takeSnapshot(ctx context.Context, volume string, s *fsmstorage.Snapshot) error {
 	volumes := s.Group
 	if volumes == nil {
 		volumes = []string{volume}
@@ -40,7 +40,7 @@ func (w *worker) takeSnapshot(ctx context.Context, volume string, s *fsmstorage.
 	result := fsmstorage.SnapshotTaken{UUID: volume, ID: s.ID}
 	var err error
 	for range cutAttempts {
-		if result.Cuts, err = w.cutVolumes(ctx, volumes, s.ID); !errors.Is(err, errNotCut) {
+		if result.Cuts, err = ss.cutVolumes(ctx, volumes, s.ID); !errors.Is(err, errNotCut) {
 			break
 		}
 	}
@@ -48,8 +48,8 @@ func (w *worker) takeSnapshot(ctx context.Context, volume string, s *fsmstorage.
 		result.Error = err.Error()
 	}
 	for ctx.Err() == nil {
-		err = w.requestWithin(ctx, ipc.SnapshotTaken, result)
-		_ = w.clock.Sleep(ctx, time.Second)
+		err = ss.requestWithin(ctx, ipc.SnapshotTaken, result)
+		_ = ss.clock.Sleep(ctx, time.Second)
 	}
 	return err
 }
@@ -65,11 +65,11 @@ type volumeCut struct {
 }
 
 // cutVolumes makes one attempt to take a snapshot.
-func (w *worker) cutVolumes(ctx context.Context, volumes []string, id uint64) (map[string]fsmstorage.SnapshotCut, error) {
+func (ss *snapshotService) cutVolumes(ctx context.Context, volumes []string, id uint64) (map[string]fsmstorage.SnapshotCut, error) {
 	attempt := uuid.NewString()
 	var cuts []*volumeCut
 	for _, volume := range volumes {
-		rec := w.stateOf(volume).rec
+		rec := ss.reps.stateOf(volume).rec
 		if rec == nil {
 			return nil, errors.New("one of the volumes was deleted")
 		}
@@ -79,7 +79,7 @@ func (w *worker) cutVolumes(ctx context.Context, volumes []string, id uint64) (m
 	for _, step := range []cutStep{stepPrepare, stepHold, stepCut, stepCommit} {
 		var g errgroup.Group
 		for _, c := range cuts {
-			g.Go(func() error { return w.runCutStep(ctx, c, step) })
+			g.Go(func() error { return ss.runCutStep(ctx, c, step) })
 		}
 		if err := g.Wait(); err != nil {
 			return nil, err
@@ -92,12 +92,12 @@ func (w *worker) cutVolumes(ctx context.Context, volumes []string, id uint64) (m
 	return results, nil
 }
 
-func (w *worker) runCutStep(ctx context.Context, c *volumeCut, step cutStep) error {
+func (ss *snapshotService) runCutStep(ctx context.Context, c *volumeCut, step cutStep) error {
 	c.request.Step, c.request.Size = step, c.result.Size
 	if step == stepPrepare || step == stepCommit {
-		return w.runOnReplicas(ctx, c)
+		return ss.runOnReplicas(ctx, c)
 	}
-	result, err := w.sendCutRequest(ctx, c.rec.Config.Primary, c.request)
+	result, err := ss.sendCutRequest(ctx, c.rec.Config.Primary, c.request)
 	if err != nil {
 		return fmt.Errorf("%w of volume %s: %w", errNotCut, c.rec.Name, err)
 	}
@@ -109,7 +109,7 @@ func (w *worker) runCutStep(ctx context.Context, c *volumeCut, step cutStep) err
 }
 
 // runOnReplicas runs a step on the remaining replicas, and fails only if it fails on all of them.
-func (w *worker) runOnReplicas(ctx context.Context, c *volumeCut) error {
+func (ss *snapshotService) runOnReplicas(ctx context.Context, c *volumeCut) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	nodes := c.result.Nodes
@@ -117,7 +117,7 @@ func (w *worker) runOnReplicas(ctx context.Context, c *volumeCut) error {
 	var g errgroup.Group
 	for i, node := range nodes {
 		g.Go(func() error {
-			if _, err := w.sendCutRequest(ctx, node, c.request); err != nil {
+			if _, err := ss.sendCutRequest(ctx, node, c.request); err != nil {
 				failures[i] = fmt.Errorf("replica of volume %s on %s: %w", c.rec.Name, node, err)
 				return failures[i]
 			}
@@ -131,7 +131,7 @@ func (w *worker) runOnReplicas(ctx context.Context, c *volumeCut) error {
 		if failures[i] == nil {
 			c.result.Nodes = append(c.result.Nodes, node)
 		} else {
-			w.log.Warn("a replica cannot take a snapshot", zap.Error(failures[i]))
+			ss.log.Warn("a replica cannot take a snapshot", zap.Error(failures[i]))
 		}
 	}
 	if c.result.Nodes != nil {
@@ -140,13 +140,13 @@ func (w *worker) runOnReplicas(ctx context.Context, c *volumeCut) error {
 	return cmp.Or(err, fmt.Errorf("%w of volume %s on any replica", errNotCut, c.rec.Name))
 }
 
-func (w *worker) sendCutRequest(ctx context.Context, node string, q cutRequest) (result fsmstorage.SnapshotCut, err error) {
-	if node == w.stateOf(q.Volume).want.node {
-		return w.handleCutRequest(ctx, q)
+func (ss *snapshotService) sendCutRequest(ctx context.Context, node string, q cutRequest) (result fsmstorage.SnapshotCut, err error) {
+	if node == ss.reps.stateOf(q.Volume).want.node {
+		return ss.handleCutRequest(ctx, q)
 	}
 	body, err := json.Marshal(q)
 	if err == nil {
-		err = w.snapshotPeer(node).Do(ctx, http.MethodPost, cutPath, body, &result)
+		err = ss.snapshotPeer(node).Do(ctx, http.MethodPost, cutPath, body, &result)
 	}
 	return result, err
 }

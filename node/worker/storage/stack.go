@@ -40,7 +40,7 @@ type deviceStack struct {
 	extentHint bool           // extentHint is the value of storage.extent_hint.
 	budget     *budget.Budget // budget paces the background work on the volume directory's disk.
 
-	snapshots *snapshotState
+	snapshots *snapshotService
 	pins      fsmstorage.Pins // pins lists the snapshots that other volumes or rollbacks use.
 	keys      *replicaKeys
 

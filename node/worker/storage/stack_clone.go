@@ -31,18 +31,18 @@ func cloneOf(d block.Device) *clone.Device { return layerOf[*clone.Device](d) }
 // withClone stacks the clone layer on d if the replica still reads from a snapshot. The map decides
 // that, because the record and the disk can each be put back to an older state (SAFETY §9.16). d is
 // closed on failure.
-func (w *worker) withClone(ctx context.Context, node string, v *fsmstorage.Volume, d block.Device) (block.Device, error) {
+func (cs *cloneService) withClone(ctx context.Context, node string, v *fsmstorage.Volume, d block.Device) (block.Device, error) {
 	if v.IsView() {
-		return clone.NewView(d, originSource{w, v.Source.Origin}), nil
+		return clone.NewView(d, originSource{cs.snapshots, v.Source.Origin}), nil
 	}
-	m, err := w.openCloneMap(ctx, node, v)
+	m, err := cs.openCloneMap(ctx, node, v)
 	switch {
 	case err != nil:
 		return nil, errors.Join(err, d.Close())
 	case m == nil:
 		return d, nil
 	}
-	c, err := clone.New(d, m, originSource{w, fsmstorage.Origin{Volume: uuid.UUID(m.Source).String(), Snapshot: m.Snapshot}})
+	c, err := clone.New(d, m, originSource{cs.snapshots, fsmstorage.Origin{Volume: uuid.UUID(m.Source).String(), Snapshot: m.Snapshot}})
 	if err != nil {
 		return nil, errors.Join(err, m.Close(), d.Close())
 	}
@@ -50,18 +50,18 @@ func (w *worker) withClone(ctx context.Context, node string, v *fsmstorage.Volum
 }
 
 // openCloneMap opens or creates the map of a replica. It returns nil if nothing is left to copy.
-func (w *worker) openCloneMap(ctx context.Context, node string, v *fsmstorage.Volume) (*clone.Map, error) {
-	path := w.files().cloneMapPath(v.Config.UUID)
+func (cs *cloneService) openCloneMap(ctx context.Context, node string, v *fsmstorage.Volume) (*clone.Map, error) {
+	path := cs.files().cloneMapPath(v.Config.UUID)
 	if _, err := os.Stat(path); errors.Is(err, fs.ErrNotExist) {
 		if v.Source != nil && !v.Made(node) {
-			if err := w.createCloneMap(ctx, path, node, v); err != nil {
+			if err := cs.createCloneMap(ctx, path, node, v); err != nil {
 				return nil, err
 			}
 		} else if !v.IsFilling(node) {
 			return nil, nil
 		}
 	}
-	m, err := w.readCloneMap(ctx, path, v.Config.UUID)
+	m, err := cs.readCloneMap(ctx, path, v.Config.UUID)
 	switch {
 	case err != nil && v.IsFilling(node):
 		return nil, fmt.Errorf("clone map %s: %w; restore the file, or replace the replica", path, err)
@@ -73,8 +73,8 @@ func (w *worker) openCloneMap(ctx context.Context, node string, v *fsmstorage.Vo
 	return m, nil
 }
 
-func (w *worker) readCloneMap(ctx context.Context, path, volume string) (*clone.Map, error) {
-	f, err := file.Open(path, file.Options{Cache: file.Buffered, Logger: w.log})
+func (cs *cloneService) readCloneMap(ctx context.Context, path, volume string) (*clone.Map, error) {
+	f, err := file.Open(path, file.Options{Cache: file.Buffered, Logger: cs.log})
 	if err != nil {
 		return nil, err
 	}
@@ -90,7 +90,7 @@ func (w *worker) readCloneMap(ctx context.Context, path, volume string) (*clone.
 
 // createCloneMap creates the map of a new replica. The map of a replica that gets its data through
 // a resync is complete from the start.
-func (w *worker) createCloneMap(ctx context.Context, path, node string, v *fsmstorage.Volume) error {
+func (cs *cloneService) createCloneMap(ctx context.Context, path, node string, v *fsmstorage.Volume) error {
 	own, ownErr := uuid.Parse(v.Config.UUID)
 	source, sourceErr := uuid.Parse(v.Source.Volume)
 	if err := errors.Join(ownErr, sourceErr); err != nil {
@@ -98,7 +98,7 @@ func (w *worker) createCloneMap(ctx context.Context, path, node string, v *fsmst
 	}
 	h := clone.Header{Clone: own, Source: source, Snapshot: v.Source.Snapshot}
 	if v.IsFilling(node) {
-		if err := w.checkSpaceForClone(ctx, v.Source); err != nil {
+		if err := cs.checkSpaceForClone(ctx, v.Source); err != nil {
 			return err
 		}
 		h.Size = v.Source.Size
@@ -107,18 +107,18 @@ func (w *worker) createCloneMap(ctx context.Context, path, node string, v *fsmst
 }
 
 // spaceForClones returns the bytes that clones, restores and imports may still write before they pause.
-func (w *worker) spaceForClones() int64 {
-	return max(0, w.snapshots.space.Free()-2*w.snapshots.space.Margin)
+func (ss *snapshotService) spaceForClones() int64 {
+	return max(0, ss.space.Free()-2*ss.space.Margin)
 }
 
 // checkSpaceForClone returns an error if the data of a snapshot is known not to fit. It counts only
 // for a short time, because the copy pauses anyway before the disk is full.
-func (w *worker) checkSpaceForClone(ctx context.Context, source *fsmstorage.Source) error {
+func (cs *cloneService) checkSpaceForClone(ctx context.Context, source *fsmstorage.Source) error {
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()
-	free, data := w.spaceForClones(), int64(0)
+	free, data := cs.snapshots.spaceForClones(), int64(0)
 	for off := int64(0); off < source.Size && data+source.Size-off > free; off += snapdata.Window {
-		extents, err := originSource{w, source.Origin}.Extents(ctx, off, min(snapdata.Window, source.Size-off))
+		extents, err := originSource{cs.snapshots, source.Origin}.Extents(ctx, off, min(snapdata.Window, source.Size-off))
 		if err != nil || ctx.Err() != nil {
 			break
 		}
@@ -138,8 +138,8 @@ func (w *worker) checkSpaceForClone(ctx context.Context, source *fsmstorage.Sour
 // originSource reads the snapshot of a clone. It opens the snapshot for each request, so that a clone
 // can be opened before its source.
 type originSource struct {
-	w      *worker
-	origin fsmstorage.Origin
+	service *snapshotService
+	origin  fsmstorage.Origin
 }
 
 func (s originSource) ReadAt(ctx context.Context, p []byte, off int64) error {
@@ -157,7 +157,7 @@ func (s originSource) Extents(ctx context.Context, off, n int64) (extents []bloc
 // use runs read on the snapshot. Its error matches only block.ErrMedium or block.ErrUnreachable,
 // because the replica would take an error such as a failed flush for a failure of its own store.
 func (s originSource) use(ctx context.Context, read func(context.Context, snapdata.Source) error) error {
-	from, err := s.w.openSnapshot(s.origin.Volume, s.origin.Snapshot)
+	from, err := s.service.openSnapshot(s.origin.Volume, s.origin.Snapshot)
 	if err == nil {
 		defer from.Close()
 		ctx, cancel := context.WithTimeout(ctx, 3*holderTimeout)

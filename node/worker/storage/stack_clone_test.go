@@ -18,7 +18,7 @@ import (
 
 func TestCloneMapOverridesTheRecord(t *testing.T) {
 	const size = 1 << 20
-	w := &worker{log: zap.NewNop()}
+	w := (&worker{log: zap.NewNop()}).connect()
 	w.cfg.DataDir, w.snapshots.space = t.TempDir(), &snap.Space{Free: func() int64 { return 1 << 30 }}
 	if err := os.MkdirAll(w.cfg.VolumeDir(), 0o700); err != nil {
 		t.Fatal(err)
@@ -39,7 +39,7 @@ func TestCloneMapOverridesTheRecord(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		d, err := w.withClone(t.Context(), "n1", &fsmstorage.Volume{Config: replica.Config{UUID: c.id}, Copies: c.made,
+		d, err := w.clones.withClone(t.Context(), "n1", &fsmstorage.Volume{Config: replica.Config{UUID: c.id}, Copies: c.made,
 			Filling: c.filling, Source: &fsmstorage.Source{Origin: fsmstorage.Origin{Volume: uuid.NewString()}, Size: size}}, store)
 		if err == nil {
 			err = errors.Join(d.ReadAt(t.Context(), make([]byte, 512), 0), d.Close())
@@ -54,9 +54,9 @@ func TestClonePausesBeforeSnapshotsAreEvicted(t *testing.T) {
 	const margin = 512 << 20
 	errRan := errors.New("the step ran")
 	for free, want := range map[int64]error{2 * margin: block.ErrNoSpace, 3 * margin: errRan} {
-		w := &worker{clock: env.Real{}}
+		w := (&worker{clock: env.Real{}}).connect()
 		w.snapshots.space = &snap.Space{Margin: margin, Free: func() int64 { return free }}
-		if err := (&cloneFiller{w: w}).pace(t.Context(), func() error { return errRan }); !errors.Is(err, want) {
+		if err := (&cloneFiller{service: &w.clones}).pace(t.Context(), func() error { return errRan }); !errors.Is(err, want) {
 			t.Errorf("with %d free bytes: got %v, want %v", free, err, want)
 		}
 	}

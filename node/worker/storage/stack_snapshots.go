@@ -33,7 +33,7 @@ func (s deviceStack) withSnapshots(v *fsmstorage.Volume, d block.Device) (block.
 	}
 	id := v.Config.UUID
 	o := snap.Options{Files: snap.Dir(s.snapshotPath(id)), Space: s.snapshots.space, Indexes: true,
-		OnChange: func() { s.snapshots.wake(id) }, Logger: s.log.With(zap.String("volume", v.Name))}
+		OnChange: func() { s.snapshots.wakeKeeper(id) }, Logger: s.log.With(zap.String("volume", v.Name))}
 	if f := fileOf(d); f != nil && v.Store == "" {
 		o.Allocates = f.Allocates
 		if !f.LeavesRoom() { // the Raft log is on another filesystem

@@ -33,7 +33,7 @@ func (w *worker) Answer(t ipc.Type, body func(any) error) (any, error) {
 		if err := body(&q); err != nil {
 			return nil, err
 		}
-		return w.handleSetAsideQuery(q), nil
+		return w.aside.handleSetAsideQuery(q), nil
 	}
 	return nil, fmt.Errorf("unknown query %s", t)
 }
@@ -66,7 +66,7 @@ func (w *worker) stats() api.NodeStats {
 	}
 	for i := range s.Sessions {
 		x := &s.Sessions[i]
-		a := w.sessionOf(node, *x)
+		a := w.reps.sessionOf(node, *x)
 		io := ioOf(&x.IOStats)
 		a.IO = &io
 		a.Local, a.Alias, a.User, a.Discovery, a.Connections = x.Local.String(), x.InitiatorAlias, x.User, x.Discovery,

@@ -99,7 +99,7 @@ func (w *worker) buildTarget(want *desired, t *fsmstorage.Target, gate string, o
 		}
 	}
 	var err error
-	if x.conf.Auth, err = w.auth(want, t.IQN, t.Auth); err != nil {
+	if x.conf.Auth, err = w.accounts.auth(want, t.IQN, t.Auth); err != nil {
 		// A target that requires authentication goes offline if its secrets are unavailable. It
 		// must never be served without authentication.
 		x.conf.Offline = true

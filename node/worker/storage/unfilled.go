@@ -46,7 +46,7 @@ func (w *worker) checkFilled(rec *fsmstorage.Volume, node string) error {
 		if err := durable.WriteFile(files.unfilledMarkPath(c.UUID), nil, 0o600); err != nil {
 			return fmt.Errorf("mark the new replica as unfilled: %w", err)
 		}
-	case !files.isUnfilled(c.UUID) || w.unmarkIfFilled(rec, node) || !c.InSync(node):
+	case !files.isUnfilled(c.UUID) || w.aside.unmarkIfFilled(rec, node) || !c.InSync(node):
 	case len(c.ISR) == 1:
 		return errUnfilled
 	default:
@@ -72,7 +72,7 @@ func (w *worker) updateFillMark(node string, v *volume, rec *fsmstorage.Volume) 
 	}
 	v.fill.epoch = rec.Config.Epoch
 	w.wg.Go(func() {
-		if w.unmarkIfFilled(rec, node) {
+		if w.aside.unmarkIfFilled(rec, node) {
 			v.fill.marked.Store(false)
 			w.checkVolume(v.uuid)
 		}
@@ -95,15 +95,15 @@ func hasJoined(rec *fsmstorage.Volume, node string, known *core.Config) bool {
 }
 
 // unmarkIfFilled reports whether the marked replica on node has become complete, and then removes its mark.
-func (w *worker) unmarkIfFilled(rec *fsmstorage.Volume, node string) bool {
-	c, files := &rec.Config, w.files()
+func (sa *setAsideStore) unmarkIfFilled(rec *fsmstorage.Volume, node string) bool {
+	c, files := &rec.Config, sa.files()
 	known, err := meta.Look(files.replicaPath(c.UUID), c.UUID)
 	if err != nil || known.Boot == "" || !hasJoined(rec, node, &known.Config) {
 		return false
 	}
 	err = errors.Join(os.Remove(files.unfilledMarkPath(c.UUID)), durable.SyncDir(files.dir))
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		w.log.Warn("cannot remove the marker file of a filled replica", zap.String("volume", rec.Name), zap.Error(err))
+		sa.log.Warn("cannot remove the marker file of a filled replica", zap.String("volume", rec.Name), zap.Error(err))
 	}
 	return true
 }

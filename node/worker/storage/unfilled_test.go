@@ -70,7 +70,7 @@ func TestReplicaIsMarkedUntilItIsFilled(t *testing.T) {
 // A forced quorum can make a replica that has yet to be created the only one of its volume.
 func TestPendingRebuildDoesNotServe(t *testing.T) {
 	w, v := losingReplica(t)
-	if err := w.keepBeforeOpen(v, "n1"); err != nil {
+	if err := w.aside.keepBeforeOpen(v, "n1"); err != nil {
 		t.Fatal(err)
 	}
 	v.Config.Primary, v.Config.ISR, v.Config.Others = "n1", []string{"n1"}, nil

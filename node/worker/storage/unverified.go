@@ -25,8 +25,8 @@ func (m *localReplica) guardAgainstDamage(want *desired, rec *fsmstorage.Volume)
 // awaitsOutdatedReplica reports whether a resync may yet supply blocks that a crash has left in doubt.
 // A new snapshot ends the wait, because it cannot read those blocks. opened is the record from when
 // the backing store was opened.
-func (w *worker) awaitsOutdatedReplica(opened *fsmstorage.Volume) bool {
-	rec := w.stateOf(opened.Config.UUID).rec
+func (rs *replicas) awaitsOutdatedReplica(opened *fsmstorage.Volume) bool {
+	rec := rs.stateOf(opened.Config.UUID).rec
 	if rec == nil {
 		rec = opened
 	}

@@ -20,7 +20,7 @@ func (w *worker) close(v *volume) {
 		return
 	}
 	rep := v.member.rep
-	w.install(v, nil)
+	w.reps.install(v, nil)
 	if err := rep.CloseSettled(); err != nil {
 		w.log.Error("cannot close a backing store", zap.String("volume", v.uuid), zap.Error(err))
 	}
@@ -31,7 +31,7 @@ func (w *worker) close(v *volume) {
 func (w *worker) closing(v *volume) bool {
 	if v.member != nil {
 		rep, closed := v.member.rep, make(chan error, 1)
-		w.install(v, nil)
+		w.reps.install(v, nil)
 		v.closed = closed
 		w.wg.Go(func() {
 			closed <- rep.Close()
@@ -77,7 +77,7 @@ func (w *worker) syncVolumes(ctx context.Context, want *desired, r *round) (rese
 			v.label.outdated = true
 		}
 		v.lastCheck.rec, v.lastCheck.round = rec, r.number
-		w.unmarkWhenProven(v, rec)
+		w.history.unmarkWhenProven(v, rec)
 		open := !rec.Reaches() || w.mayServeShared(ctx, want, v, rec)
 		if w.closeLoser(v, rec, want.node) {
 			open = false
@@ -106,7 +106,7 @@ func (w *worker) syncVolumes(ctx context.Context, want *desired, r *round) (rese
 		w.handOver(ctx, want, v, rec)
 		w.requestChanges(ctx, want, v, rec)
 		w.updateReserve(ctx, v.member, rec)
-		w.ensureFiller(ctx, want.node, v.member, rec)
+		w.clones.ensureFiller(ctx, want.node, v.member, rec)
 		role := v.roleOf(want, rec)
 		v.serving = role.Access == Serving
 		w.trackWriteLoss(ctx, v, rec) // before the gate opens
@@ -263,7 +263,7 @@ func (w *worker) opened(v *volume) bool {
 	select {
 	case o := <-v.opening:
 		v.opening = nil
-		w.install(v, o.rep)
+		w.reps.install(v, o.rep)
 		return true
 	default:
 		return false // the caller retries once the open has finished
@@ -283,7 +283,7 @@ func (w *worker) dropVolumes(ctx context.Context, want *desired) {
 		}
 		delete(w.vols, id)
 		v.dropped = true
-		w.forgetReservations(id)
+		w.res.forgetReservations(id)
 	}
 	w.eraseOrdered(ctx, want)
 }

@@ -24,7 +24,7 @@ func testWorker(t *testing.T) *worker {
 	if err := os.MkdirAll(cfg.VolumeDir(), 0o700); err != nil {
 		t.Fatal(err)
 	}
-	return &worker{cfg: cfg, log: zaptest.NewLogger(t), clock: env.NewManual(0), vols: map[string]*volume{}}
+	return (&worker{cfg: cfg, log: zaptest.NewLogger(t), clock: env.NewManual(0), vols: map[string]*volume{}}).connect()
 }
 
 // theID is the volume UUID in single-volume tests.

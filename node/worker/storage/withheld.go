@@ -59,22 +59,22 @@ var errNotWithheld = fmt.Errorf("%w: this node is not serving the volume exclusi
 // that modify the volume return an error that matches block.ErrFenced.
 type withheldDevice struct {
 	block.Device
-	w      *worker
-	m      *localReplica
-	permit writePermit
+	service *snapshotService
+	m       *localReplica
+	permit  writePermit
 }
 
 // openWithheld waits until this node serves the volume for the given rollback, or for another
 // operation if that is 0, and until the commands of all hosts have completed.
-func (w *worker) openWithheld(ctx context.Context, m *localReplica, rollback uint64) (*withheldDevice, error) {
+func (ss *snapshotService) openWithheld(ctx context.Context, m *localReplica, rollback uint64) (*withheldDevice, error) {
 	for {
 		m.withholding.mu.Lock()
 		permit := m.withholding.permit
 		m.withholding.mu.Unlock()
 		if permit.lease != 0 && permit.rollback == rollback && m.gate.in.Load() == 0 {
-			return &withheldDevice{m.rep.Device(), w, m, permit}, nil
+			return &withheldDevice{m.rep.Device(), ss, m, permit}, nil
 		}
-		if w.clock.Sleep(ctx, 10*time.Millisecond) != nil {
+		if ss.clock.Sleep(ctx, 10*time.Millisecond) != nil {
 			return nil, errNotWithheld
 		}
 	}
@@ -83,7 +83,7 @@ func (w *worker) openWithheld(ctx context.Context, m *localReplica, rollback uin
 // use runs a call if the permit is valid, and reports success only if its lease still is.
 func (d *withheldDevice) use(call func() error) error {
 	x := &d.m.withholding
-	leased := func() bool { return d.m.rep.Valid(d.permit.lease, d.w.clock.Now()) == nil }
+	leased := func() bool { return d.m.rep.Valid(d.permit.lease, d.service.clock.Now()) == nil }
 	x.mu.Lock()
 	if x.permit != d.permit || !leased() {
 		x.mu.Unlock()
@@ -98,7 +98,7 @@ func (d *withheldDevice) use(call func() error) error {
 	defer x.mu.Unlock()
 	x.calls--
 	if x.permit != d.permit {
-		d.w.checkVolume(d.m.uuid)
+		d.service.checkVolume(d.m.uuid)
 	}
 	if err == nil && !leased() {
 		return errNotWithheld

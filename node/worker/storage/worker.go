@@ -62,10 +62,11 @@ func Run(ctx context.Context, cfg config.Config, log *zap.Logger) error {
 	w.keys.command.Line, w.keys.command.Clock = cfg.Storage.KeyCommand, clock
 	w.network = peernet.NewNetwork(&cfg, w.reps.members, w.reps.format.Load, w.log)
 	defer w.network.Close()
-	aside := &setAsideFeature{worker: w}
+	w.connect()
+	aside := &setAsideFeature{setAsideStore: &w.aside}
 	aside.load()
 	w.features = []feature{aside, &portalFeature{worker: w}}
-	err := w.dropDiscardedPromises()
+	err := w.history.dropDiscardedPromises()
 	if err != nil {
 		return err
 	}
@@ -164,25 +165,25 @@ func (v *volume) dev() block.Device {
 }
 
 type worker struct {
-	cfg     config.Config
-	log     *zap.Logger
-	clock   env.Clock
-	gate    *NodeGate
-	stop    context.CancelFunc
-	kick    chan struct{}
-	pending pendingChecks
-	// incarnation identifies this process. Statistics and event numbers restart with it.
-	incarnation string
-	events      eventLog
-	link        *ipc.Server // set before the target serves anything
-	srv         *target.Server
-	network     *multihome.Network // connects to the storage workers of other nodes
-	reserving   sync.Mutex         // held while a replica reserves disk space
-	room        *file.Room         // free space that stores must leave for the Raft log
-	budget      budget.Budget      // of the background work on the volume directory's disk
-	wg          sync.WaitGroup     // requests to control
-	keys        replicaKeys
-	aside       setAsideState
+	process
+
+	// The parts of the worker. None of them has access to the worker itself: connect gives each part what it needs.
+	reps      replicas
+	snapshots snapshotService
+	clones    cloneService
+	aside     setAsideStore
+	eraser    eraser
+	history   historyCheck
+	accounts  authenticator
+
+	gate      *NodeGate
+	stop      context.CancelFunc
+	srv       *target.Server
+	network   *multihome.Network // connects to the storage workers of other nodes
+	reserving sync.Mutex         // held while a replica reserves disk space
+	room      *file.Room         // free space that stores must leave for the Raft log
+	budget    budget.Budget      // of the background work on the volume directory's disk
+	keys      replicaKeys
 
 	mu struct {
 		sync.Mutex
@@ -227,35 +228,46 @@ type worker struct {
 	// lease renewal.
 	retry atomic.Bool
 
-	reps            replicas
-	snapshots       snapshotState
 	erasures        erasureProgress
 	desertion       desertion
 	generations     generationBuffer
 	features        []feature
 	res             reservationTable
-	rawReservations []byte          // of the last state; used only by OnState
-	stopping        <-chan struct{} // closed when this process must stop
+	rawReservations []byte // of the last state; used only by OnState
 
-	loggedAuthProblems map[string]string         // account problems already logged, by target
-	fences             map[string]*fenceProgress // of evicted nodes, by name
+	fences map[string]*fenceProgress // of evicted nodes, by name
 
-	discardedHistory bool // see invalidateReplicas; owned by OnState
-	promiseMu        sync.Mutex
-	promised         map[string]uint64 // fences recorded on disk, and their cluster
+	promiseMu sync.Mutex
+	promised  map[string]uint64 // fences recorded on disk, and their cluster
 }
 
-// files returns the names of this node's volume files.
-func (w *worker) files() volumeFiles {
-	return volumeFiles{dir: w.cfg.VolumeDir(), runDir: w.cfg.RunDir}
+// connect gives the parts of the worker their dependencies, and returns w.
+func (w *worker) connect() *worker {
+	p := &w.process
+	w.reps.process, w.accounts.process = p, p
+	w.snapshots.snapshotDeps = snapshotDeps{process: p, reps: &w.reps, gate: w.gate, network: w.network, budget: &w.budget,
+		addLocalRoutes: w.registerLinkTestRoutes}
+	w.clones = cloneService{process: p, reps: &w.reps, snapshots: &w.snapshots, budget: &w.budget}
+	w.eraser = eraser{process: p, stack: w.stack, aside: &w.aside}
+	w.aside.setAsideDeps = setAsideDeps{process: p, keys: &w.keys, stack: w.stack, freeSpace: w.snapshots.spaceForClones,
+		latestState: w.latestState, isTracked: func(uuid string) bool { return w.vols[uuid] != nil }}
+	w.history = historyCheck{process: p, format: &w.reps.format, aside: &w.aside, pinsIn: w.snapshots.pinsIn}
+	return w
+}
+
+// latestState returns the newest state from the control process, or nil before the first one.
+func (w *worker) latestState() *desired {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.mu.want
 }
 
 // stack returns the builder of this node's device stacks.
 func (w *worker) stack() deviceStack {
 	return deviceStack{
 		volumeFiles: w.files(), cache: w.cfg.Storage.Cache, room: w.room, log: w.log, snapshots: &w.snapshots,
-		onBadBlock: w.checkVolume, hasOtherReplica: w.hasOtherReplica, awaitsReplica: w.awaitsOutdatedReplica,
-		lvSettings: w.lvSettings, keys: &w.keys, extentHint: w.cfg.Storage.ExtentHint, budget: &w.budget,
+		onBadBlock: w.checkVolume, hasOtherReplica: w.reps.hasOtherReplica, awaitsReplica: w.reps.awaitsOutdatedReplica,
+		lvSettings: w.reps.lvSettings, keys: &w.keys, extentHint: w.cfg.Storage.ExtentHint, budget: &w.budget,
 	}
 }
 
@@ -279,7 +291,7 @@ func (w *worker) OnState(s ipc.State) {
 	}
 	if err == nil {
 		w.reps.format.Store(s.Format)
-		err = w.invalidateReplicas(d)
+		err = w.history.invalidateReplicas(d)
 	}
 	if err != nil {
 		// The control process may be of another version. Keep serving the current state.
@@ -396,7 +408,7 @@ func (w *worker) Report(r *ipc.Report) {
 		d.Said.Add(ipc.WritersFeature, writers)
 	}
 	for _, s := range sessions {
-		r.Sessions = append(r.Sessions, w.sessionOf(node, s))
+		r.Sessions = append(r.Sessions, w.reps.sessionOf(node, s))
 	}
 	slices.SortFunc(r.Sessions, func(a, b api.Session) int { return cmp.Compare(a.TSIH, b.TSIH) })
 	if r.Volumes == nil {
@@ -414,13 +426,13 @@ func (w *worker) work(ctx context.Context, l *ipc.Server) error {
 		var ends sync.WaitGroup
 		for _, v := range w.vols {
 			if v.opening != nil { // finished, because the deferred Wait ran first
-				w.install(v, (<-v.opening).rep)
+				w.reps.install(v, (<-v.opening).rep)
 			}
 			// A replica may wait for its peers, and releasing a lock is slow without quorum.
 			ends.Go(func() { w.close(v) })
 		}
 		ends.Wait()
-		w.closeMesh()
+		w.reps.closeMesh()
 		for _, n := range w.features {
 			n.end()
 		}
@@ -428,11 +440,11 @@ func (w *worker) work(ctx context.Context, l *ipc.Server) error {
 	defer w.wg.Wait()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	w.wg.Go(func() { w.enforceLoop(ctx) })
-	w.wg.Go(func() { w.readRecords(ctx) })
+	w.wg.Go(func() { w.res.enforceLoop(ctx) })
+	w.wg.Go(func() { w.reps.readRecords(ctx) })
 	w.wg.Go(func() { w.recordGenerations(ctx) })
 	w.wg.Go(func() { w.watchLVs(ctx) })
-	w.wg.Go(func() { w.superviseSnapshots(ctx) })
+	w.wg.Go(func() { w.snapshots.superviseSnapshots(ctx) })
 	timer := time.NewTimer(0)
 	defer timer.Stop()
 	var last string
@@ -469,7 +481,7 @@ func (w *worker) work(ctx context.Context, l *ipc.Server) error {
 		}
 		w.runScrubs(ctx, scrub)
 		for _, q := range scrub {
-			w.scrubSnapshots(ctx, q)
+			w.snapshots.scrubSnapshots(ctx, q)
 		}
 		w.findHung()
 		began := w.clock.Now()
