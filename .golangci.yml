@@ -82,13 +82,13 @@ linters:
           msg: a pure core takes random values as data, so that every replica and every replay computes the same
         # The exclusions below find these rules by the package in their message.
         - pattern: ^(exec\.Command(Context)?|os\.StartProcess|syscall\.(ForkExec|StartProcess))$
-          msg: start subprocesses with internal/run
+          msg: start subprocesses with internal/system/run
         - pattern: ^(unix|syscall)\.(Flock|FcntlFlock)$
-          msg: lock files with internal/filelock
+          msg: lock files with internal/files/filelock
         - pattern: ^(os(\.Root)?|unix|syscall)\.Rename(at2?)?$
-          msg: replace and move files with internal/durable
+          msg: replace and move files with internal/files/durable
         - pattern: ^(net\.ListenUnix|(unix|syscall)\.GetsockoptUcred)$
-          msg: listen on Unix sockets and identify their peers with internal/sockname
+          msg: listen on Unix sockets and identify their peers with internal/network/sockname
 
     errcheck:
       # Nothing can be done about a failed write to a terminal or a response, and closing
@@ -166,10 +166,10 @@ linters:
         linters: [forbidigo]
       # The raw calls are for the package that wraps them, for the helpers of tests, and for the
       # tools of the Makefile.
-      - {path: ^internal/run/, linters: [forbidigo], text: with internal/run}
-      - {path: ^internal/filelock/, linters: [forbidigo], text: with internal/filelock}
-      - {path: ^internal/durable/, linters: [forbidigo], text: with internal/durable}
-      - {path: ^internal/sockname/, linters: [forbidigo], text: with internal/sockname}
+      - {path: ^internal/system/run/, linters: [forbidigo], text: with internal/system/run}
+      - {path: ^internal/files/filelock/, linters: [forbidigo], text: with internal/files/filelock}
+      - {path: ^internal/files/durable/, linters: [forbidigo], text: with internal/files/durable}
+      - {path: ^internal/network/sockname/, linters: [forbidigo], text: with internal/network/sockname}
       - path: (^|/)[a-z]*test/|^internal/(test|cmd/)
         linters: [forbidigo]
         text: with internal/

@@ -27,7 +27,7 @@ export GOFLAGS := $(filter-out $(BUILDFLAGS),$(shell $(GO) env GOFLAGS)) $(BUILD
 
 TOOL    := $(GO) tool -modfile=tools/go.mod
 TESTSUM := bin/tools/testsum
-# The assertions of internal/invariants cost too much for production, and are on in the tests.
+# The assertions of internal/assert/invariants cost too much for production, and are on in the tests.
 TAGS    := invariants
 # The linter includes vet. newsession gives each test binary a fair share of the CPU. The programs that
 # tests build have no cgo, like the packaged ones, so they share the compiled packages of `make build`.
@@ -97,7 +97,7 @@ JOBS ?= $$(($$(nproc) + 2))
 # The property tests try the same cases on every run of these targets. `make soak` tries others.
 test test-integration test-system: export RAPID_SEED ?= 1
 
-# BLOCKHOUSE_TIER selects the tests (internal/testproc/tier.go). A tier includes those below it.
+# BLOCKHOUSE_TIER selects the tests (internal/testkit/testproc/tier.go). A tier includes those below it.
 .PHONY: test
 test: testsum ## the unit tier; needs only Go
 	BLOCKHOUSE_TIER=unit $(TESTSUM) -- $(GOTEST) -p $(JOBS) ./... --and $(CSITEST) -p 1 ./...

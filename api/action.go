@@ -3,7 +3,7 @@ package api
 import (
 	"encoding/json"
 
-	"github.com/blockhouse-san/blockhouse/internal/advice"
+	"github.com/blockhouse-san/blockhouse/internal/text/advice"
 )
 
 // Action is a suggested clusteradm command as data. Its values are not quoted.

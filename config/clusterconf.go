@@ -6,7 +6,7 @@ import (
 	"strings"
 
 	"github.com/blockhouse-san/blockhouse/config/clusterconf"
-	"github.com/blockhouse-san/blockhouse/internal/textfile"
+	"github.com/blockhouse-san/blockhouse/internal/files/textfile"
 )
 
 // IsClusterConf reports whether b is XML, which distinguishes cman's cluster.conf from clusterd's

@@ -19,8 +19,8 @@ import (
 
 	"github.com/BurntSushi/toml"
 
-	"github.com/blockhouse-san/blockhouse/internal/printable"
-	"github.com/blockhouse-san/blockhouse/internal/textfile"
+	"github.com/blockhouse-san/blockhouse/internal/files/textfile"
+	"github.com/blockhouse-san/blockhouse/internal/text/printable"
 )
 
 // Config is the whole file. The comment tag of a field becomes its comment in the output of
@@ -77,7 +77,7 @@ type Storage struct {
 	// ActivityLogGiB is at least core.MinLogSize.
 	ActivityLogGiB int  `toml:"activity_log_gib" comment:"Most data, from 16 to 16384 GiB, that a replica compares after a crash. Random writes are fastest if this size covers the whole volume. Use the same value on every node."`
 	ExtentHint     bool `toml:"extent_hint" comment:"Give new replicas on XFS an extent size hint of 64 KiB, which keeps them fast after random writes. A scattered write then takes up to 64 KiB of space."`
-	// KeyCommand is run by the storage worker, and for backup repositories by the control process (internal/volumekey).
+	// KeyCommand is run by the storage worker, and for backup repositories by the control process (internal/volume/volumekey).
 	KeyCommand string `toml:"key_command" comment:"Shell command that prints a secret of 64 hexadecimal digits, without which this node's encrypted replicas cannot be opened. It also protects the keys of backup repositories. Empty: the keys in data_dir are sufficient."`
 }
 

@@ -9,7 +9,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"github.com/blockhouse-san/blockhouse/internal/textfile/textfiletest"
+	"github.com/blockhouse-san/blockhouse/internal/files/textfile/textfiletest"
 )
 
 func TestPrintedDefaultReadsBack(t *testing.T) {

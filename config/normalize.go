@@ -4,7 +4,7 @@ import (
 	"net"
 	"strings"
 
-	"github.com/blockhouse-san/blockhouse/internal/openiscsi"
+	"github.com/blockhouse-san/blockhouse/internal/system/openiscsi"
 )
 
 // normalize normalizes commonly pasted values: an address in brackets, and a whole line from

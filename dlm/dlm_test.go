@@ -16,8 +16,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/dlm/core"
 	"github.com/blockhouse-san/blockhouse/dlm/dlmtest"
 	"github.com/blockhouse-san/blockhouse/dlm/local"
-	"github.com/blockhouse-san/blockhouse/internal/testproc"
-	"github.com/blockhouse-san/blockhouse/internal/testwait"
+	"github.com/blockhouse-san/blockhouse/internal/testkit/testproc"
+	"github.com/blockhouse-san/blockhouse/internal/testkit/testwait"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }

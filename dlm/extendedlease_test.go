@@ -6,7 +6,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/dlm"
 	"github.com/blockhouse-san/blockhouse/dlm/dlmtest"
-	"github.com/blockhouse-san/blockhouse/internal/testproc"
+	"github.com/blockhouse-san/blockhouse/internal/testkit/testproc"
 )
 
 // A lockspace disappears with its only member, so the leader cannot delay its restart. The next

@@ -11,7 +11,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/dlm"
 	"github.com/blockhouse-san/blockhouse/dlm/dlmtest"
-	"github.com/blockhouse-san/blockhouse/internal/testwait"
+	"github.com/blockhouse-san/blockhouse/internal/testkit/testwait"
 )
 
 // A client whose upgrade of its owner's persistent lock was rejected can retry.

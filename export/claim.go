@@ -11,7 +11,7 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/blockhouse-san/blockhouse/internal/sockname"
+	"github.com/blockhouse-san/blockhouse/internal/network/sockname"
 )
 
 // dying is how long a killed process may take to release its claims.

@@ -11,8 +11,8 @@ import (
 	"strconv"
 	"testing"
 
-	"github.com/blockhouse-san/blockhouse/internal/sockname/socknametest"
-	"github.com/blockhouse-san/blockhouse/internal/testproc"
+	"github.com/blockhouse-san/blockhouse/internal/network/sockname/socknametest"
+	"github.com/blockhouse-san/blockhouse/internal/testkit/testproc"
 )
 
 func wantServed(t *testing.T, err error) {

@@ -10,9 +10,9 @@ import (
 	"unicode/utf8"
 
 	"github.com/blockhouse-san/blockhouse/api"
-	"github.com/blockhouse-san/blockhouse/internal/advice"
-	"github.com/blockhouse-san/blockhouse/internal/mountopt"
-	"github.com/blockhouse-san/blockhouse/internal/systemd"
+	"github.com/blockhouse-san/blockhouse/internal/mount/mountopt"
+	"github.com/blockhouse-san/blockhouse/internal/system/systemd"
+	"github.com/blockhouse-san/blockhouse/internal/text/advice"
 )
 
 // bootUnit attaches and mounts all disks that are recorded for boot. The mount units exist so that

@@ -8,8 +8,8 @@ import (
 	"testing"
 
 	"github.com/blockhouse-san/blockhouse/api"
-	"github.com/blockhouse-san/blockhouse/internal/systemd"
-	"github.com/blockhouse-san/blockhouse/internal/testproc"
+	"github.com/blockhouse-san/blockhouse/internal/system/systemd"
+	"github.com/blockhouse-san/blockhouse/internal/testkit/testproc"
 )
 
 // systemd refuses a mount unit whose Where= does not match its name.

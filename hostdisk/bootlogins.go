@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/blockhouse-san/blockhouse/internal/openiscsi"
+	"github.com/blockhouse-san/blockhouse/internal/system/openiscsi"
 )
 
 // BootLogin is a node record of the administrator with which open-iscsi logs in at boot.

@@ -10,9 +10,9 @@ import (
 	"slices"
 
 	"github.com/blockhouse-san/blockhouse/api"
-	"github.com/blockhouse-san/blockhouse/internal/advice"
-	"github.com/blockhouse-san/blockhouse/internal/mountdir"
-	"github.com/blockhouse-san/blockhouse/internal/openiscsi"
+	"github.com/blockhouse-san/blockhouse/internal/mount/mountdir"
+	"github.com/blockhouse-san/blockhouse/internal/system/openiscsi"
+	"github.com/blockhouse-san/blockhouse/internal/text/advice"
 )
 
 // Fault describes a problem with a disk of this host and the suggested fix.

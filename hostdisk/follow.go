@@ -10,9 +10,9 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
-	"github.com/blockhouse-san/blockhouse/internal/advice"
-	"github.com/blockhouse-san/blockhouse/internal/openiscsi"
 	"github.com/blockhouse-san/blockhouse/internal/retry"
+	"github.com/blockhouse-san/blockhouse/internal/system/openiscsi"
+	"github.com/blockhouse-san/blockhouse/internal/text/advice"
 )
 
 const (

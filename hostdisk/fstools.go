@@ -11,8 +11,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/blockhouse-san/blockhouse/internal/advice"
-	"github.com/blockhouse-san/blockhouse/internal/mountopt"
+	"github.com/blockhouse-san/blockhouse/internal/mount/mountopt"
+	"github.com/blockhouse-san/blockhouse/internal/text/advice"
 )
 
 // Bits in the exit status of e2fsck.

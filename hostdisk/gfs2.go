@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
-	"github.com/blockhouse-san/blockhouse/internal/mountopt"
+	"github.com/blockhouse-san/blockhouse/internal/mount/mountopt"
 )
 
 // admissionTime is how long a service or a booting host waits for the cluster to admit a GFS2

@@ -10,10 +10,10 @@ import (
 	"github.com/moby/sys/mountinfo"
 
 	"github.com/blockhouse-san/blockhouse/api"
-	"github.com/blockhouse-san/blockhouse/internal/distro"
-	"github.com/blockhouse-san/blockhouse/internal/gfs2extend"
-	"github.com/blockhouse-san/blockhouse/internal/kernelmodule"
-	"github.com/blockhouse-san/blockhouse/internal/mountdir"
+	"github.com/blockhouse-san/blockhouse/internal/kernel/kernelmodule"
+	"github.com/blockhouse-san/blockhouse/internal/mount/mountdir"
+	"github.com/blockhouse-san/blockhouse/internal/shareddisk/gfs2extend"
+	"github.com/blockhouse-san/blockhouse/internal/system/distro"
 )
 
 // Presence describes a disk as this host's kernel has it.

@@ -24,10 +24,10 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
-	"github.com/blockhouse-san/blockhouse/internal/advice"
-	"github.com/blockhouse-san/blockhouse/internal/durable"
-	"github.com/blockhouse-san/blockhouse/internal/mountdir"
-	"github.com/blockhouse-san/blockhouse/internal/mountopt"
+	"github.com/blockhouse-san/blockhouse/internal/files/durable"
+	"github.com/blockhouse-san/blockhouse/internal/mount/mountdir"
+	"github.com/blockhouse-san/blockhouse/internal/mount/mountopt"
+	"github.com/blockhouse-san/blockhouse/internal/text/advice"
 )
 
 // Cluster is the interface through which a host requests its disks. Through implements it with an

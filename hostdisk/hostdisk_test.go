@@ -9,8 +9,8 @@ import (
 	"testing"
 
 	"github.com/blockhouse-san/blockhouse/api"
-	"github.com/blockhouse-san/blockhouse/internal/mountdir"
-	"github.com/blockhouse-san/blockhouse/internal/openiscsi"
+	"github.com/blockhouse-san/blockhouse/internal/mount/mountdir"
+	"github.com/blockhouse-san/blockhouse/internal/system/openiscsi"
 )
 
 func TestInvalidAttachRequests(t *testing.T) {

@@ -6,7 +6,7 @@ import (
 	"path/filepath"
 	"slices"
 
-	"github.com/blockhouse-san/blockhouse/internal/openiscsi"
+	"github.com/blockhouse-san/blockhouse/internal/system/openiscsi"
 )
 
 // iface is the name of the open-iscsi iface record that holds the initiator name with which this

@@ -9,7 +9,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/blockhouse-san/blockhouse/internal/openiscsi"
+	"github.com/blockhouse-san/blockhouse/internal/system/openiscsi"
 )
 
 // RemoveLeftovers removes the open-iscsi records and the multipath configuration of the disks that

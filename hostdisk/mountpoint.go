@@ -8,8 +8,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/blockhouse-san/blockhouse/api"
-	"github.com/blockhouse-san/blockhouse/internal/advice"
-	"github.com/blockhouse-san/blockhouse/internal/mountdir"
+	"github.com/blockhouse-san/blockhouse/internal/mount/mountdir"
+	"github.com/blockhouse-san/blockhouse/internal/text/advice"
 )
 
 func (h *Host) protect(w *Wish)   { h.setProtection(w, true) }

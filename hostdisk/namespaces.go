@@ -11,8 +11,8 @@ import (
 	"github.com/moby/sys/mountinfo"
 
 	"github.com/blockhouse-san/blockhouse/api"
-	"github.com/blockhouse-san/blockhouse/internal/advice"
-	"github.com/blockhouse-san/blockhouse/internal/mounttable"
+	"github.com/blockhouse-san/blockhouse/internal/mount/mounttable"
+	"github.com/blockhouse-san/blockhouse/internal/text/advice"
 )
 
 // A new mount namespace gets a copy of every mount, and a filesystem stays mounted until its last

@@ -7,7 +7,7 @@ import (
 	"fmt"
 
 	"github.com/blockhouse-san/blockhouse/api"
-	"github.com/blockhouse-san/blockhouse/internal/advice"
+	"github.com/blockhouse-san/blockhouse/internal/text/advice"
 )
 
 // The records of a disk are stored under the name of its volume, but they belong to the volume with

@@ -5,8 +5,8 @@ import (
 	"strings"
 
 	"github.com/blockhouse-san/blockhouse/api"
-	"github.com/blockhouse-san/blockhouse/internal/distro"
-	"github.com/blockhouse-san/blockhouse/internal/openiscsi"
+	"github.com/blockhouse-san/blockhouse/internal/system/distro"
+	"github.com/blockhouse-san/blockhouse/internal/system/openiscsi"
 )
 
 // secretSetting is the setting of an open-iscsi record that holds the CHAP secret.

@@ -8,8 +8,8 @@ import (
 	"testing"
 
 	"github.com/blockhouse-san/blockhouse/api"
-	"github.com/blockhouse-san/blockhouse/internal/openiscsi"
-	"github.com/blockhouse-san/blockhouse/internal/testproc"
+	"github.com/blockhouse-san/blockhouse/internal/system/openiscsi"
+	"github.com/blockhouse-san/blockhouse/internal/testkit/testproc"
 )
 
 // fakeISCSIAdm records its arguments. It creates a record with the secret of iscsid.conf for

@@ -6,7 +6,7 @@ import (
 	"path/filepath"
 
 	"github.com/blockhouse-san/blockhouse/api"
-	"github.com/blockhouse-san/blockhouse/internal/advice"
+	"github.com/blockhouse-san/blockhouse/internal/text/advice"
 )
 
 // mayChangeForService refuses an operator's request to change a disk that a service has attached.

@@ -8,8 +8,8 @@ import (
 	"strings"
 
 	"github.com/blockhouse-san/blockhouse/api"
-	"github.com/blockhouse-san/blockhouse/internal/durable"
-	"github.com/blockhouse-san/blockhouse/internal/systemd"
+	"github.com/blockhouse-san/blockhouse/internal/files/durable"
+	"github.com/blockhouse-san/blockhouse/internal/system/systemd"
 )
 
 const (

@@ -3,7 +3,7 @@ package isns
 import (
 	"net/netip"
 
-	"github.com/blockhouse-san/blockhouse/internal/connlimit"
+	"github.com/blockhouse-san/blockhouse/internal/network/connlimit"
 	"github.com/blockhouse-san/blockhouse/isns/wire"
 )
 

@@ -8,7 +8,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/blockhouse-san/blockhouse/internal/connlimit"
+	"github.com/blockhouse-san/blockhouse/internal/network/connlimit"
 	"github.com/blockhouse-san/blockhouse/isns/wire"
 )
 

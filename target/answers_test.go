@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"github.com/blockhouse-san/blockhouse/block/fault"
-	"github.com/blockhouse-san/blockhouse/internal/testwait"
+	"github.com/blockhouse-san/blockhouse/internal/testkit/testwait"
 	"github.com/blockhouse-san/blockhouse/iscsi"
 	"github.com/blockhouse-san/blockhouse/scsi"
 )

@@ -8,7 +8,7 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/blockhouse-san/blockhouse/internal/connlimit"
+	"github.com/blockhouse-san/blockhouse/internal/network/connlimit"
 	"github.com/blockhouse-san/blockhouse/internal/retry"
 	"github.com/blockhouse-san/blockhouse/iscsi"
 )

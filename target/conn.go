@@ -15,10 +15,10 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/blockhouse-san/blockhouse/block"
-	"github.com/blockhouse-san/blockhouse/internal/blockingconn"
-	"github.com/blockhouse-san/blockhouse/internal/connlimit"
 	"github.com/blockhouse-san/blockhouse/internal/env"
-	"github.com/blockhouse-san/blockhouse/internal/takeover"
+	"github.com/blockhouse-san/blockhouse/internal/network/blockingconn"
+	"github.com/blockhouse-san/blockhouse/internal/network/connlimit"
+	"github.com/blockhouse-san/blockhouse/internal/network/takeover"
 	"github.com/blockhouse-san/blockhouse/iscsi"
 )
 

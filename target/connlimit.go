@@ -5,7 +5,7 @@ import (
 	"net/netip"
 	"time"
 
-	"github.com/blockhouse-san/blockhouse/internal/connlimit"
+	"github.com/blockhouse-san/blockhouse/internal/network/connlimit"
 )
 
 // Any unauthenticated client that reaches a portal can start a login or a discovery session. Both

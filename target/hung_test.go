@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/block/fault"
-	"github.com/blockhouse-san/blockhouse/internal/testwait"
+	"github.com/blockhouse-san/blockhouse/internal/testkit/testwait"
 	"github.com/blockhouse-san/blockhouse/scsi"
 )
 

@@ -8,7 +8,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/blockhouse-san/blockhouse/internal/blockingconn"
+	"github.com/blockhouse-san/blockhouse/internal/network/blockingconn"
 )
 
 // settlesAfter reports whether c uses blocking reads after busyPDUs PDUs that took the given time.

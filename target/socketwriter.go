@@ -7,7 +7,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/blockhouse-san/blockhouse/internal/blockingconn"
+	"github.com/blockhouse-san/blockhouse/internal/network/blockingconn"
 )
 
 // socketWriter writes to a TCP connection, and supports callers that must not block on the

@@ -5,7 +5,7 @@ import (
 	"context"
 
 	"github.com/blockhouse-san/blockhouse/block"
-	"github.com/blockhouse-san/blockhouse/internal/sparse"
+	"github.com/blockhouse-san/blockhouse/internal/volume/sparse"
 )
 
 // View is a read-only device with the contents of a source. It stores nothing.

@@ -7,8 +7,8 @@ import (
 	"sync"
 
 	"github.com/blockhouse-san/blockhouse/block"
-	"github.com/blockhouse-san/blockhouse/internal/mutation"
-	"github.com/blockhouse-san/blockhouse/internal/sparse"
+	"github.com/blockhouse-san/blockhouse/internal/assert/mutation"
+	"github.com/blockhouse-san/blockhouse/internal/volume/sparse"
 )
 
 // WriteAt writes p. If it needs an unreadable chunk of the source, the error also matches

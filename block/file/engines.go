@@ -7,7 +7,7 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/blockhouse-san/blockhouse/internal/aio"
+	"github.com/blockhouse-san/blockhouse/internal/kernel/aio"
 )
 
 // An AIO engine has one goroutine that completes its requests and sends the responses. Quiet stores

@@ -36,7 +36,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/blockhouse-san/blockhouse/block"
-	"github.com/blockhouse-san/blockhouse/internal/budget"
+	"github.com/blockhouse-san/blockhouse/internal/volume/budget"
 )
 
 // Options configures Open.

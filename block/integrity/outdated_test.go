@@ -11,8 +11,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/block"
 	"github.com/blockhouse-san/blockhouse/block/blocktest"
 	"github.com/blockhouse-san/blockhouse/block/fault"
-	"github.com/blockhouse-san/blockhouse/internal/mutation"
-	"github.com/blockhouse-san/blockhouse/internal/testproc"
+	"github.com/blockhouse-san/blockhouse/internal/assert/mutation"
+	"github.com/blockhouse-san/blockhouse/internal/testkit/testproc"
 )
 
 // lone is a replica that continues while another one, which has older in unit 0, is out of sync.

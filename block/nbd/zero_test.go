@@ -13,7 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/blockhouse-san/blockhouse/block"
-	"github.com/blockhouse-san/blockhouse/internal/testproc"
+	"github.com/blockhouse-san/blockhouse/internal/testkit/testproc"
 )
 
 // TestUnmapFrees checks on third-party servers that Unmap frees space and never allocates any.

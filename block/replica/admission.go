@@ -2,8 +2,8 @@ package replica
 
 import (
 	"github.com/blockhouse-san/blockhouse/block/replica/core"
-	"github.com/blockhouse-san/blockhouse/internal/budget"
 	"github.com/blockhouse-san/blockhouse/internal/env"
+	"github.com/blockhouse-san/blockhouse/internal/volume/budget"
 )
 
 // A resync loads two disks, so it needs a place in the budgets of both. The primary first queues it at the
@@ -20,7 +20,9 @@ type resyncSource struct {
 }
 
 // waits reports whether the resync of the replica on node is waiting for a place.
-func (s *resyncSource) waits(node string) bool { return s.to != nil && s.to.peer == node && s.window == 0 }
+func (s *resyncSource) waits(node string) bool {
+	return s.to != nil && s.to.peer == node && s.window == 0
+}
 
 // resyncDestination is the state of the resync of this replica. It is zero while there is none.
 type resyncDestination struct {

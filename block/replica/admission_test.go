@@ -9,9 +9,9 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/block"
 	"github.com/blockhouse-san/blockhouse/block/replica/core"
-	"github.com/blockhouse-san/blockhouse/internal/budget"
 	"github.com/blockhouse-san/blockhouse/internal/clusterformat"
-	"github.com/blockhouse-san/blockhouse/internal/testwait"
+	"github.com/blockhouse-san/blockhouse/internal/testkit/testwait"
+	"github.com/blockhouse-san/blockhouse/internal/volume/budget"
 )
 
 // occupy fills the places of a budget with more urgent resyncs that keep advancing, until free is called.

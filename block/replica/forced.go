@@ -4,7 +4,7 @@ import (
 	"slices"
 
 	"github.com/blockhouse-san/blockhouse/block/replica/core"
-	"github.com/blockhouse-san/blockhouse/internal/mutation"
+	"github.com/blockhouse-san/blockhouse/internal/assert/mutation"
 )
 
 // GiveUp returns the configuration in which a volume continues after an operator has abandoned the

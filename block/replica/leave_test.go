@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/block/fault"
-	"github.com/blockhouse-san/blockhouse/internal/testwait"
+	"github.com/blockhouse-san/blockhouse/internal/testkit/testwait"
 )
 
 // The writes of a volume with one replica are in no activity log, so they must be flushed before a

@@ -17,8 +17,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/block"
 	"github.com/blockhouse-san/blockhouse/block/file"
 	"github.com/blockhouse-san/blockhouse/block/replica/core"
-	"github.com/blockhouse-san/blockhouse/internal/budget"
 	"github.com/blockhouse-san/blockhouse/internal/env"
+	"github.com/blockhouse-san/blockhouse/internal/volume/budget"
 )
 
 // Config is the committed configuration of one volume.

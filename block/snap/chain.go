@@ -9,7 +9,7 @@ import (
 	"slices"
 
 	"github.com/blockhouse-san/blockhouse/block"
-	"github.com/blockhouse-san/blockhouse/internal/invariants"
+	"github.com/blockhouse-san/blockhouse/internal/assert/invariants"
 )
 
 // chain lists the layers, oldest first. A published chain is never modified.

@@ -6,7 +6,7 @@ import (
 	"sync/atomic"
 
 	"github.com/blockhouse-san/blockhouse/block"
-	"github.com/blockhouse-san/blockhouse/internal/invariants"
+	"github.com/blockhouse-san/blockhouse/internal/assert/invariants"
 )
 
 // head is the layer into which writes preserve old blocks: the newest one that was cut and is not

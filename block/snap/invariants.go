@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"fmt"
 
-	"github.com/blockhouse-san/blockhouse/internal/invariants"
+	"github.com/blockhouse-san/blockhouse/internal/assert/invariants"
 )
 
 // assertUpdate panics unless next is a valid successor of old. It runs before next is saved. The

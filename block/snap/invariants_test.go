@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/blockhouse-san/blockhouse/internal/invariants"
+	"github.com/blockhouse-san/blockhouse/internal/assert/invariants"
 )
 
 func wantViolation(t *testing.T, want string, run func()) {

@@ -26,7 +26,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/blockhouse-san/blockhouse/internal/redact"
+	"github.com/blockhouse-san/blockhouse/internal/text/redact"
 )
 
 // Scheme is the kind of a store.

@@ -11,7 +11,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/cli/internal/scratch"
-	"github.com/blockhouse-san/blockhouse/internal/gauge"
+	"github.com/blockhouse-san/blockhouse/internal/volume/gauge"
 )
 
 const (

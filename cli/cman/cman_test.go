@@ -23,7 +23,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/cli/verbs"
-	"github.com/blockhouse-san/blockhouse/internal/testout"
+	"github.com/blockhouse-san/blockhouse/internal/testkit/testout"
 )
 
 var rewrite = flag.Bool("rewrite", false, "rewrite the golden files")

@@ -12,7 +12,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/cli/internal/getopt"
 	"github.com/blockhouse-san/blockhouse/cli/internal/poll"
 	"github.com/blockhouse-san/blockhouse/config/clusterconf"
-	"github.com/blockhouse-san/blockhouse/internal/advice"
+	"github.com/blockhouse-san/blockhouse/internal/text/advice"
 	"github.com/blockhouse-san/blockhouse/internal/version"
 )
 

@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/blockhouse-san/blockhouse/internal/printable/printabletest"
+	"github.com/blockhouse-san/blockhouse/internal/text/printable/printabletest"
 )
 
 // TestForeignNamesStayText checks that no command prints control characters from untrusted names.

@@ -5,7 +5,7 @@ import (
 	"strconv"
 
 	"github.com/blockhouse-san/blockhouse/config/clusterconf"
-	"github.com/blockhouse-san/blockhouse/internal/textfile"
+	"github.com/blockhouse-san/blockhouse/internal/files/textfile"
 )
 
 // DefaultClusterConf is the path from which cman read its configuration.

@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"github.com/blockhouse-san/blockhouse/api"
-	"github.com/blockhouse-san/blockhouse/internal/run"
+	"github.com/blockhouse-san/blockhouse/internal/system/run"
 )
 
 // printConsoleLink prints a link that opens the web console. The rest of the demo works without the

@@ -11,9 +11,9 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
-	"github.com/blockhouse-san/blockhouse/internal/advice"
-	"github.com/blockhouse-san/blockhouse/internal/durable"
-	"github.com/blockhouse-san/blockhouse/internal/filelock"
+	"github.com/blockhouse-san/blockhouse/internal/files/durable"
+	"github.com/blockhouse-san/blockhouse/internal/files/filelock"
+	"github.com/blockhouse-san/blockhouse/internal/text/advice"
 )
 
 // Names that the demo uses.

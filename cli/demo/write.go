@@ -9,7 +9,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/cli/internal/scratch"
-	"github.com/blockhouse-san/blockhouse/internal/filelock"
+	"github.com/blockhouse-san/blockhouse/internal/files/filelock"
 	"github.com/blockhouse-san/blockhouse/multipath"
 )
 

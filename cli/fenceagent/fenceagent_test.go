@@ -20,8 +20,8 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/fence/agent"
-	"github.com/blockhouse-san/blockhouse/internal/testproc"
-	"github.com/blockhouse-san/blockhouse/internal/textfile/textfiletest"
+	"github.com/blockhouse-san/blockhouse/internal/files/textfile/textfiletest"
+	"github.com/blockhouse-san/blockhouse/internal/testkit/testproc"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }

@@ -6,7 +6,7 @@ import (
 	"io"
 
 	"github.com/blockhouse-san/blockhouse/api"
-	"github.com/blockhouse-san/blockhouse/internal/advice"
+	"github.com/blockhouse-san/blockhouse/internal/text/advice"
 )
 
 // manual defines the fence_manual agent. When it is run with arguments, fence_manual is the

@@ -26,7 +26,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/cli/internal/getopt"
 	"github.com/blockhouse-san/blockhouse/dlm/dlmc"
 	"github.com/blockhouse-san/blockhouse/gfs/disk"
-	"github.com/blockhouse-san/blockhouse/internal/systemd"
+	"github.com/blockhouse-san/blockhouse/internal/system/systemd"
 )
 
 // Opener opens a URL target such as iscsi://host/iqn/lun.

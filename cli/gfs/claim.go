@@ -19,7 +19,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/gfs/disk"
 	"github.com/blockhouse-san/blockhouse/gfs/ondisk"
 	"github.com/blockhouse-san/blockhouse/gfs/tool"
-	"github.com/blockhouse-san/blockhouse/internal/diskclaim"
+	"github.com/blockhouse-san/blockhouse/internal/shareddisk/diskclaim"
 )
 
 // evenMounted is the option with which an operator confirms that no node uses the disk.

@@ -12,7 +12,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/gfs/edit"
 	"github.com/blockhouse-san/blockhouse/gfs/fs"
 	"github.com/blockhouse-san/blockhouse/gfs/ondisk"
-	"github.com/blockhouse-san/blockhouse/internal/printable"
+	"github.com/blockhouse-san/blockhouse/internal/text/printable"
 )
 
 // Open opens a file, a block device or iscsi://HOST[:PORT]/IQN/LUN. For reading, the target may

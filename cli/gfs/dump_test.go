@@ -8,7 +8,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/blockhouse-san/blockhouse/gfs/gfstest"
-	"github.com/blockhouse-san/blockhouse/internal/testproc"
+	"github.com/blockhouse-san/blockhouse/internal/testkit/testproc"
 )
 
 // These rules list the intentional differences from the output of gfs2_edit 3.5.0. Everything else

@@ -8,7 +8,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/gfs/gfstest"
 	"github.com/blockhouse-san/blockhouse/gfs/mkfs"
-	"github.com/blockhouse-san/blockhouse/internal/printable/printabletest"
+	"github.com/blockhouse-san/blockhouse/internal/text/printable/printabletest"
 )
 
 // TestForeignNamesStayText checks that no command prints control characters from an untrusted disk.

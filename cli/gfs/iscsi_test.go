@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/blockhouse-san/blockhouse/internal/testproc"
+	"github.com/blockhouse-san/blockhouse/internal/testkit/testproc"
 )
 
 // TestISCSI runs mkfs on a tgtd LUN through the built-in initiator, and checks the backing file

@@ -12,8 +12,8 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/gfs/fs"
-	"github.com/blockhouse-san/blockhouse/internal/diskclaim"
 	"github.com/blockhouse-san/blockhouse/internal/env"
+	"github.com/blockhouse-san/blockhouse/internal/shareddisk/diskclaim"
 )
 
 // reportWait is how long a mount waits for the report of a host that has just mounted the filesystem again.

@@ -9,8 +9,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/block"
 	"github.com/blockhouse-san/blockhouse/gfs/disk"
 	"github.com/blockhouse-san/blockhouse/initiator"
-	"github.com/blockhouse-san/blockhouse/internal/diskclaim"
-	"github.com/blockhouse-san/blockhouse/internal/openiscsi"
+	"github.com/blockhouse-san/blockhouse/internal/shareddisk/diskclaim"
+	"github.com/blockhouse-san/blockhouse/internal/system/openiscsi"
 	"github.com/blockhouse-san/blockhouse/multipath"
 )
 

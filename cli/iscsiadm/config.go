@@ -9,7 +9,7 @@ import (
 	"strings"
 	"unicode"
 
-	"github.com/blockhouse-san/blockhouse/internal/textfile"
+	"github.com/blockhouse-san/blockhouse/internal/files/textfile"
 	"github.com/blockhouse-san/blockhouse/iscsi"
 )
 

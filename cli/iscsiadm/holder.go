@@ -25,10 +25,10 @@ import (
 	"github.com/blockhouse-san/blockhouse/export"
 	"github.com/blockhouse-san/blockhouse/export/fusefile"
 	"github.com/blockhouse-san/blockhouse/initiator"
-	"github.com/blockhouse-san/blockhouse/internal/filelock"
+	"github.com/blockhouse-san/blockhouse/internal/files/filelock"
 	"github.com/blockhouse-san/blockhouse/internal/logging"
-	"github.com/blockhouse-san/blockhouse/internal/run"
-	"github.com/blockhouse-san/blockhouse/internal/sockname"
+	"github.com/blockhouse-san/blockhouse/internal/network/sockname"
+	"github.com/blockhouse-san/blockhouse/internal/system/run"
 	"github.com/blockhouse-san/blockhouse/multipath"
 	"github.com/blockhouse-san/blockhouse/scsi"
 )

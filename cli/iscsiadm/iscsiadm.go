@@ -33,7 +33,7 @@ import (
 	"path/filepath"
 	"strings"
 
-	"github.com/blockhouse-san/blockhouse/internal/printable"
+	"github.com/blockhouse-san/blockhouse/internal/text/printable"
 )
 
 // EnvDir is the environment variable that sets the record directory. The default is

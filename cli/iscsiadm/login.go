@@ -9,7 +9,7 @@ import (
 	"slices"
 
 	"github.com/blockhouse-san/blockhouse/initiator"
-	"github.com/blockhouse-san/blockhouse/internal/printable"
+	"github.com/blockhouse-san/blockhouse/internal/text/printable"
 	"github.com/blockhouse-san/blockhouse/iscsi"
 )
 

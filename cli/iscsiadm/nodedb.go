@@ -13,7 +13,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/blockhouse-san/blockhouse/internal/advice"
+	"github.com/blockhouse-san/blockhouse/internal/text/advice"
 	"github.com/blockhouse-san/blockhouse/iscsi"
 )
 

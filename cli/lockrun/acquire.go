@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/dlm"
-	"github.com/blockhouse-san/blockhouse/internal/jobfile"
+	"github.com/blockhouse-san/blockhouse/internal/files/jobfile"
 )
 
 // acquireResult is the outcome of requesting a lock: a grant, or the way in which lock run ends.

@@ -7,7 +7,7 @@
 //
 // A job never continues without its lock. The keeper kills the job if the runner dies, if the node
 // lease expires, or if clusterd stops. The runner kills the job if the keeper dies. If both die,
-// the lock manager finds the job through internal/jobfile, kills it, and holds the lock until then.
+// the lock manager finds the job through internal/files/jobfile, kills it, and holds the lock until then.
 //
 // If the lock manager restarts, the keeper reconnects and resumes the lock. Meanwhile the job may
 // run for as long as the last node lease that the keeper received.

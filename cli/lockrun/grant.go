@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/dlm"
-	"github.com/blockhouse-san/blockhouse/internal/jobfile"
+	"github.com/blockhouse-san/blockhouse/internal/files/jobfile"
 )
 
 // grant is a lock together with its connection and its entry in the job file. The fields are set

@@ -9,7 +9,7 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/blockhouse-san/blockhouse/internal/testproc"
+	"github.com/blockhouse-san/blockhouse/internal/testkit/testproc"
 )
 
 // interruptedJob prints "up" when all of its processes run, and anything else only after a fault.

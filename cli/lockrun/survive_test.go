@@ -14,10 +14,10 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/dlm"
 	"github.com/blockhouse-san/blockhouse/dlm/dlmtest"
-	"github.com/blockhouse-san/blockhouse/internal/jobfile"
-	"github.com/blockhouse-san/blockhouse/internal/proctree"
-	"github.com/blockhouse-san/blockhouse/internal/testproc"
-	"github.com/blockhouse-san/blockhouse/internal/testwait"
+	"github.com/blockhouse-san/blockhouse/internal/files/jobfile"
+	"github.com/blockhouse-san/blockhouse/internal/system/proctree"
+	"github.com/blockhouse-san/blockhouse/internal/testkit/testproc"
+	"github.com/blockhouse-san/blockhouse/internal/testkit/testwait"
 )
 
 // job is a lock run in the background.

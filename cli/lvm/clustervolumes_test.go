@@ -15,7 +15,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/clvm/locks"
-	"github.com/blockhouse-san/blockhouse/internal/volumedir"
+	"github.com/blockhouse-san/blockhouse/internal/volume/volumedir"
 )
 
 // cluster starts a fake clusterd for node n2, whose leader is n1.

@@ -12,8 +12,8 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/clvm/groups"
 	"github.com/blockhouse-san/blockhouse/clvm/meta"
-	"github.com/blockhouse-san/blockhouse/internal/advice"
-	"github.com/blockhouse-san/blockhouse/internal/mounttable"
+	"github.com/blockhouse-san/blockhouse/internal/mount/mounttable"
+	"github.com/blockhouse-san/blockhouse/internal/text/advice"
 )
 
 const unknownValue = "unknown"

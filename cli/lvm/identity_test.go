@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/blockhouse-san/blockhouse/internal/testlvm"
+	"github.com/blockhouse-san/blockhouse/internal/testkit/testlvm"
 )
 
 // Blockhouse and lvm2 change UUIDs and ignore metadata areas in the same way, and both can read the

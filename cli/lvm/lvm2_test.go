@@ -11,8 +11,8 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/blockhouse-san/blockhouse/internal/testlvm"
-	"github.com/blockhouse-san/blockhouse/internal/testproc"
+	"github.com/blockhouse-san/blockhouse/internal/testkit/testlvm"
+	"github.com/blockhouse-san/blockhouse/internal/testkit/testproc"
 )
 
 // peer runs both lvm2 and Blockhouse on the loop devices of one test. Neither sees any other

@@ -9,7 +9,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/clvm/lvmap"
 	"github.com/blockhouse-san/blockhouse/clvm/meta"
 	"github.com/blockhouse-san/blockhouse/clvm/ondisk"
-	"github.com/blockhouse-san/blockhouse/internal/advice"
+	"github.com/blockhouse-san/blockhouse/internal/text/advice"
 )
 
 // withClusterLocks runs a command with the locks for shared groups from this host's clusterd,

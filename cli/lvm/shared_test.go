@@ -15,8 +15,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/clvm/groups"
 	"github.com/blockhouse-san/blockhouse/clvm/lockd"
 	"github.com/blockhouse-san/blockhouse/dlm/dlmtest"
-	"github.com/blockhouse-san/blockhouse/internal/testlvm"
-	"github.com/blockhouse-san/blockhouse/internal/testproc"
+	"github.com/blockhouse-san/blockhouse/internal/testkit/testlvm"
+	"github.com/blockhouse-san/blockhouse/internal/testkit/testproc"
 )
 
 // member is a host of a cluster. Some hosts change shared groups with LVM2, and others with

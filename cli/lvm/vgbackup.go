@@ -12,7 +12,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/clvm/backup"
 	"github.com/blockhouse-san/blockhouse/clvm/groups"
 	"github.com/blockhouse-san/blockhouse/clvm/meta"
-	"github.com/blockhouse-san/blockhouse/internal/durable"
+	"github.com/blockhouse-san/blockhouse/internal/files/durable"
 )
 
 // namedGroups returns the groups that the arguments name, or all groups that this host may see if

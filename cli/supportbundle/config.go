@@ -9,8 +9,8 @@ import (
 	"github.com/BurntSushi/toml"
 
 	"github.com/blockhouse-san/blockhouse/config"
-	"github.com/blockhouse-san/blockhouse/internal/redact"
-	"github.com/blockhouse-san/blockhouse/internal/textfile"
+	"github.com/blockhouse-san/blockhouse/internal/files/textfile"
+	"github.com/blockhouse-san/blockhouse/internal/text/redact"
 )
 
 // publicKeys lists the keys of the configuration file whose values may leave the node. The value of every

@@ -7,9 +7,9 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/blockhouse-san/blockhouse/internal/redact"
-	"github.com/blockhouse-san/blockhouse/internal/run"
-	"github.com/blockhouse-san/blockhouse/internal/textfile"
+	"github.com/blockhouse-san/blockhouse/internal/files/textfile"
+	"github.com/blockhouse-san/blockhouse/internal/system/run"
+	"github.com/blockhouse-san/blockhouse/internal/text/redact"
 )
 
 const (

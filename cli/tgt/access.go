@@ -6,7 +6,7 @@ import (
 	"strings"
 
 	"github.com/blockhouse-san/blockhouse/api"
-	"github.com/blockhouse-san/blockhouse/internal/advice"
+	"github.com/blockhouse-san/blockhouse/internal/text/advice"
 )
 
 // isClosed reports whether an ACL refuses every login although it has entries.

@@ -13,7 +13,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/cli/internal/getopt"
-	"github.com/blockhouse-san/blockhouse/internal/printable"
+	"github.com/blockhouse-san/blockhouse/internal/text/printable"
 )
 
 const defaultConf = "/etc/tgt/targets.conf"

@@ -15,7 +15,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/cli/verbs"
-	"github.com/blockhouse-san/blockhouse/internal/durable"
+	"github.com/blockhouse-san/blockhouse/internal/files/durable"
 )
 
 // The cluster retains both the configuration applied from a file and later changes made with other

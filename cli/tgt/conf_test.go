@@ -16,7 +16,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/block/storeurl"
-	"github.com/blockhouse-san/blockhouse/internal/textfile/textfiletest"
+	"github.com/blockhouse-san/blockhouse/internal/files/textfile/textfiletest"
 )
 
 // A disk that another target already uses is detected under any of its names, before anything is

@@ -10,8 +10,8 @@ import (
 	"strings"
 	"unicode"
 
-	"github.com/blockhouse-san/blockhouse/internal/printable"
-	"github.com/blockhouse-san/blockhouse/internal/textfile"
+	"github.com/blockhouse-san/blockhouse/internal/files/textfile"
+	"github.com/blockhouse-san/blockhouse/internal/text/printable"
 )
 
 // entry is a configuration directive: either "key value" or a block of directives.

@@ -9,7 +9,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/blockhouse-san/blockhouse/api"
-	"github.com/blockhouse-san/blockhouse/internal/printable"
+	"github.com/blockhouse-san/blockhouse/internal/text/printable"
 )
 
 // execute prints and runs the steps of a plan. c is the configuration that the plan was built from,

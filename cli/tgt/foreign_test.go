@@ -13,7 +13,7 @@ import (
 	"testing"
 
 	"github.com/blockhouse-san/blockhouse/api"
-	"github.com/blockhouse-san/blockhouse/internal/printable/printabletest"
+	"github.com/blockhouse-san/blockhouse/internal/text/printable/printabletest"
 )
 
 // fake starts an API server that returns a fixed response for each path, and returns its socket.

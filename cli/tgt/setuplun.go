@@ -14,7 +14,7 @@ import (
 	"golang.org/x/term"
 
 	"github.com/blockhouse-san/blockhouse/api"
-	"github.com/blockhouse-san/blockhouse/internal/textfile"
+	"github.com/blockhouse-san/blockhouse/internal/files/textfile"
 )
 
 const setupUsage = `usage:

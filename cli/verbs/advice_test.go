@@ -17,9 +17,9 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"github.com/blockhouse-san/blockhouse/internal/advice"
-	"github.com/blockhouse-san/blockhouse/internal/printable"
-	"github.com/blockhouse-san/blockhouse/internal/testproc"
+	"github.com/blockhouse-san/blockhouse/internal/testkit/testproc"
+	"github.com/blockhouse-san/blockhouse/internal/text/advice"
+	"github.com/blockhouse-san/blockhouse/internal/text/printable"
 )
 
 // hostileNames mean something to a shell, to a terminal, to the parser of flags or to advice.Parse.
@@ -70,11 +70,11 @@ func checkParsed(t *testing.T, where, text string, want advice.Action) {
 	t.Helper()
 	got, ok := advice.Parse(text)
 	if !ok || !sameAction(got, want) {
-		t.Errorf("%s: %s has the action %+v, want %+v; see internal/advice/grammar.go", where, text, got, want)
+		t.Errorf("%s: %s has the action %+v, want %+v; see internal/text/advice/grammar.go", where, text, got, want)
 	}
 	for _, w := range slices.Concat(got.Args, slices.Collect(maps.Values(got.Flags))) {
 		if w == strings.ToUpper(w) && capitals.MatchString(w) && !slices.Contains(got.Placeholders, w) {
-			t.Errorf("%s: add the placeholder %s to internal/advice/grammar.go", where, w)
+			t.Errorf("%s: add the placeholder %s to internal/text/advice/grammar.go", where, w)
 		}
 	}
 }

@@ -16,9 +16,9 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/cli/gfs"
-	"github.com/blockhouse-san/blockhouse/internal/advice"
-	"github.com/blockhouse-san/blockhouse/internal/printable"
-	"github.com/blockhouse-san/blockhouse/internal/textfile"
+	"github.com/blockhouse-san/blockhouse/internal/files/textfile"
+	"github.com/blockhouse-san/blockhouse/internal/text/advice"
+	"github.com/blockhouse-san/blockhouse/internal/text/printable"
 )
 
 // DefaultSocket is where clusterd listens on a host that was installed from the

@@ -11,7 +11,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/blockhouse-san/blockhouse/api"
-	"github.com/blockhouse-san/blockhouse/internal/quantity"
+	"github.com/blockhouse-san/blockhouse/internal/text/quantity"
 	"github.com/blockhouse-san/blockhouse/membership/pki"
 )
 

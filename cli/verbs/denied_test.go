@@ -12,7 +12,7 @@ import (
 	"testing"
 
 	"github.com/blockhouse-san/blockhouse/api"
-	"github.com/blockhouse-san/blockhouse/internal/testproc"
+	"github.com/blockhouse-san/blockhouse/internal/testkit/testproc"
 )
 
 // A permission error names the file and suggests the command to run instead.

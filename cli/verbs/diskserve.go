@@ -20,8 +20,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/cli/size"
 	"github.com/blockhouse-san/blockhouse/export"
 	"github.com/blockhouse-san/blockhouse/export/fusefile"
-	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/internal/logging"
+	"github.com/blockhouse-san/blockhouse/internal/text/advice"
 	"github.com/blockhouse-san/blockhouse/iscsi"
 )
 

@@ -15,7 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/blockhouse-san/blockhouse/api"
-	"github.com/blockhouse-san/blockhouse/internal/testout"
+	"github.com/blockhouse-san/blockhouse/internal/testkit/testout"
 )
 
 // terminal opens a pseudo-terminal. The test writes the user's input to master and reads the screen

@@ -10,7 +10,7 @@ import (
 
 	"github.com/spf13/pflag"
 
-	"github.com/blockhouse-san/blockhouse/internal/quantity"
+	"github.com/blockhouse-san/blockhouse/internal/text/quantity"
 )
 
 // parsedValue passes the text of a flag through a shared parser before the flag's own value gets it.

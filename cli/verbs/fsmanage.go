@@ -15,7 +15,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/cli/internal/poll"
 	"github.com/blockhouse-san/blockhouse/cli/size"
-	"github.com/blockhouse-san/blockhouse/internal/advice"
+	"github.com/blockhouse-san/blockhouse/internal/text/advice"
 )
 
 func init() {
@@ -147,7 +147,7 @@ func (a *app) awaitFS(ctx context.Context, f api.ManagedFilesystem, goal fsGoal)
 	ok, err := reached(f)
 	if !ok && err == nil {
 		read := api.RouteGetFilesystem.With(api.ByName{Name: f.Name})
-_, err = poll.Until(ctx, poll.Loop{Interval: fsPollInterval}, reader(a, read), reached)
+		_, err = poll.Until(ctx, poll.Loop{Interval: fsPollInterval}, reader(a, read), reached)
 	}
 	if poll.AsExpired(err) != nil {
 		err = api.Errorf(api.CodeTimeout, "repeat the command, or run "+advice.Run("fs show %s", f.Name),

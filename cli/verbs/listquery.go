@@ -10,8 +10,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/blockhouse-san/blockhouse/api"
-	"github.com/blockhouse-san/blockhouse/internal/advice"
-	"github.com/blockhouse-san/blockhouse/internal/listquery"
+	"github.com/blockhouse-san/blockhouse/internal/text/advice"
+	"github.com/blockhouse-san/blockhouse/internal/text/listquery"
 )
 
 const filterHelp = "show only items that match all `TERMS`: TEXT, FIELD=A|B, FIELD!=A, FIELD:TEXT, FIELD>N, FIELD<N or !TERM; " +

@@ -12,7 +12,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/cli/lockrun"
 	"github.com/blockhouse-san/blockhouse/dlm"
-	"github.com/blockhouse-san/blockhouse/internal/advice"
+	"github.com/blockhouse-san/blockhouse/internal/text/advice"
 )
 
 // lockSpace is the default lockspace for the locks that users take.

@@ -12,7 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/blockhouse-san/blockhouse/api"
-	"github.com/blockhouse-san/blockhouse/internal/targetname"
+	"github.com/blockhouse-san/blockhouse/internal/text/targetname"
 )
 
 // This file has the lookups of targets, LUNs, access rights, portals and iSNS objects.
@@ -122,8 +122,8 @@ func findDeletedLUN(q query) (found, error) {
 		return found{}, err
 	}
 	return existence(search(q, api.RouteListLUNs, func(l api.LUN) bool {
-return l.Volume == v.Name && cmp.Or(target, l.Target) == l.Target
-}))
+		return l.Volume == v.Name && cmp.Or(target, l.Target) == l.Target
+	}))
 }
 
 // parseNetwork returns the network that an address or a prefix stands for, as the cluster stores it. The

@@ -12,8 +12,8 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/cli/size"
-	"github.com/blockhouse-san/blockhouse/internal/advice"
-	"github.com/blockhouse-san/blockhouse/internal/targetname"
+	"github.com/blockhouse-san/blockhouse/internal/text/advice"
+	"github.com/blockhouse-san/blockhouse/internal/text/targetname"
 )
 
 func lunView() view[api.LUN] {

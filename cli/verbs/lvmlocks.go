@@ -17,9 +17,9 @@ import (
 	"github.com/blockhouse-san/blockhouse/cli/internal/poll"
 	"github.com/blockhouse-san/blockhouse/clvm/lockd"
 	"github.com/blockhouse-san/blockhouse/dlm"
-	"github.com/blockhouse-san/blockhouse/internal/advice"
-	"github.com/blockhouse-san/blockhouse/internal/distro"
-	"github.com/blockhouse-san/blockhouse/internal/textfile"
+	"github.com/blockhouse-san/blockhouse/internal/files/textfile"
+	"github.com/blockhouse-san/blockhouse/internal/system/distro"
+	"github.com/blockhouse-san/blockhouse/internal/text/advice"
 )
 
 // lvmStatus describes whether LVM2 on this host uses cluster locks.

@@ -14,8 +14,8 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/blockhouse-san/blockhouse/api"
-	"github.com/blockhouse-san/blockhouse/internal/quantity"
-	"github.com/blockhouse-san/blockhouse/internal/redact"
+	"github.com/blockhouse-san/blockhouse/internal/text/quantity"
+	"github.com/blockhouse-san/blockhouse/internal/text/redact"
 )
 
 // serviceActions are the actions that have a timeout, in the order of api.ServiceTimeouts.

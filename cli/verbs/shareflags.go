@@ -13,7 +13,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/cli/size"
-	"github.com/blockhouse-san/blockhouse/internal/quantity"
+	"github.com/blockhouse-san/blockhouse/internal/text/quantity"
 )
 
 // addShareFlags adds the flags that set the fields of q. The cluster validates the values.

@@ -11,7 +11,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/cli/internal/poll"
-	"github.com/blockhouse-san/blockhouse/internal/advice"
+	"github.com/blockhouse-san/blockhouse/internal/text/advice"
 )
 
 const snapshotRollbackHelp = "clusteradm snapshot rollback --help"
@@ -214,7 +214,7 @@ func (a *app) followRollback(ctx context.Context, r api.VolumeRollback) (kept bo
 		return false, unfinished("was replaced by a rollback to snapshot " + now.Snapshot)
 	}
 	read := api.RouteGetSnapshot.With(api.OfSnapshot[api.None]{Volume: v.UUID, Name: r.UndoID})
-undo, err := poll.Until(ctx, a.longWait(), reader(a, read), func(api.Snapshot) (bool, error) { return true, nil })
+	undo, err := poll.Until(ctx, a.longWait(), reader(a, read), func(api.Snapshot) (bool, error) { return true, nil })
 	switch {
 	case err != nil && api.AsError(err).Code != api.CodeNotFound:
 		return false, err

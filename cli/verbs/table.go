@@ -10,7 +10,7 @@ import (
 
 	"golang.org/x/term"
 
-	"github.com/blockhouse-san/blockhouse/internal/printable"
+	"github.com/blockhouse-san/blockhouse/internal/text/printable"
 )
 
 // table aligns columns. It does not use text/tabwriter, which counts the bytes of color codes as

@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"github.com/blockhouse-san/blockhouse/api"
-	"github.com/blockhouse-san/blockhouse/internal/printable/printabletest"
+	"github.com/blockhouse-san/blockhouse/internal/text/printable/printabletest"
 )
 
 // Control characters in untrusted names and texts never reach the terminal, in any command, format

@@ -16,7 +16,7 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"github.com/blockhouse-san/blockhouse/api"
-	"github.com/blockhouse-san/blockhouse/internal/testout"
+	"github.com/blockhouse-san/blockhouse/internal/testkit/testout"
 	"github.com/blockhouse-san/blockhouse/membership/pki"
 )
 

@@ -17,7 +17,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/cli/internal/transfer"
 	"github.com/blockhouse-san/blockhouse/cli/size"
-	"github.com/blockhouse-san/blockhouse/internal/diskimage"
+	"github.com/blockhouse-san/blockhouse/internal/volume/diskimage"
 )
 
 func init() { subcommand("volume", (*app).volumeExportCmd) }

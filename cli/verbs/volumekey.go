@@ -6,8 +6,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/blockhouse-san/blockhouse/api"
-	"github.com/blockhouse-san/blockhouse/internal/textfile"
-	"github.com/blockhouse-san/blockhouse/internal/volumekey"
+	"github.com/blockhouse-san/blockhouse/internal/files/textfile"
+	"github.com/blockhouse-san/blockhouse/internal/volume/volumekey"
 )
 
 func (a *app) volumeKeyCmd() *cobra.Command {

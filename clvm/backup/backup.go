@@ -21,8 +21,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/clvm/lvmconf"
 	"github.com/blockhouse-san/blockhouse/clvm/meta"
 	"github.com/blockhouse-san/blockhouse/clvm/text"
-	"github.com/blockhouse-san/blockhouse/internal/durable"
-	"github.com/blockhouse-san/blockhouse/internal/textfile"
+	"github.com/blockhouse-san/blockhouse/internal/files/durable"
+	"github.com/blockhouse-san/blockhouse/internal/files/textfile"
 )
 
 // Files configures where backups are stored and how long they are kept.

@@ -15,8 +15,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/blockhouse-san/blockhouse/internal/filelock"
-	"github.com/blockhouse-san/blockhouse/internal/rawdev"
+	"github.com/blockhouse-san/blockhouse/internal/files/filelock"
+	"github.com/blockhouse-san/blockhouse/internal/kernel/rawdev"
 )
 
 // Disk is an open device or file. Offsets and lengths must be multiples of 512, regardless of the

@@ -15,7 +15,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/clvm/ondisk"
 	"github.com/blockhouse-san/blockhouse/gfs/disk"
-	"github.com/blockhouse-san/blockhouse/internal/textfile"
+	"github.com/blockhouse-san/blockhouse/internal/files/textfile"
 )
 
 // ErrMember reports a device that is part of an md array or of a multipath map. A write to it would

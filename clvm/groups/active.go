@@ -8,8 +8,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/blockhouse-san/blockhouse/clvm/ondisk"
-	"github.com/blockhouse-san/blockhouse/internal/dmioctl"
-	"github.com/blockhouse-san/blockhouse/internal/placeholder"
+	"github.com/blockhouse-san/blockhouse/internal/kernel/dmioctl"
+	"github.com/blockhouse-san/blockhouse/internal/shareddisk/placeholder"
 )
 
 // Active returns the /sys directories of the volumes that are active in device-mapper on this host,

@@ -6,7 +6,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/clvm/commit"
 	"github.com/blockhouse-san/blockhouse/clvm/meta"
-	"github.com/blockhouse-san/blockhouse/internal/advice"
+	"github.com/blockhouse-san/blockhouse/internal/text/advice"
 )
 
 // Restore commits the metadata of a backup. All physical volumes of the backup must be present. If

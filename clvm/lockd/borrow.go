@@ -5,7 +5,7 @@ import (
 	"errors"
 	"strings"
 
-	"github.com/blockhouse-san/blockhouse/internal/advice"
+	"github.com/blockhouse-san/blockhouse/internal/text/advice"
 )
 
 // Blockhouse's own commands do not need "vgchange --lockstart". If a group is not started on their

@@ -11,8 +11,8 @@ import (
 	"strings"
 
 	"github.com/blockhouse-san/blockhouse/clvm/lvmconf"
-	"github.com/blockhouse-san/blockhouse/internal/durable"
-	"github.com/blockhouse-san/blockhouse/internal/textfile"
+	"github.com/blockhouse-san/blockhouse/internal/files/durable"
+	"github.com/blockhouse-san/blockhouse/internal/files/textfile"
 )
 
 // Whether clusterd grants locks to LVM2 is configured in lvm.conf. LVM2 reads the same setting, so

@@ -16,9 +16,9 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/blockhouse-san/blockhouse/internal/durable"
-	"github.com/blockhouse-san/blockhouse/internal/filelock"
-	"github.com/blockhouse-san/blockhouse/internal/sockname"
+	"github.com/blockhouse-san/blockhouse/internal/files/durable"
+	"github.com/blockhouse-san/blockhouse/internal/files/filelock"
+	"github.com/blockhouse-san/blockhouse/internal/network/sockname"
 )
 
 // These are the paths at which LVM2 commands look for lvmlockd.

@@ -24,8 +24,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/clvm/locks"
 	"github.com/blockhouse-san/blockhouse/clvm/meta"
 	"github.com/blockhouse-san/blockhouse/clvm/ondisk"
-	"github.com/blockhouse-san/blockhouse/internal/advice"
-	"github.com/blockhouse-san/blockhouse/internal/placeholder"
+	"github.com/blockhouse-san/blockhouse/internal/shareddisk/placeholder"
+	"github.com/blockhouse-san/blockhouse/internal/text/advice"
 )
 
 // run is a range of the volume with a single stripe layout, that is, one segment. All values are in

@@ -7,8 +7,8 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/clvm/groups"
 	"github.com/blockhouse-san/blockhouse/clvm/locks"
-	"github.com/blockhouse-san/blockhouse/internal/dmioctl"
-	"github.com/blockhouse-san/blockhouse/internal/placeholder"
+	"github.com/blockhouse-san/blockhouse/internal/kernel/dmioctl"
+	"github.com/blockhouse-san/blockhouse/internal/shareddisk/placeholder"
 )
 
 // keepPlaceholder shows lvm2 that a volume of a local group is in use for as long as it is open and

@@ -11,7 +11,7 @@ import (
 	"strings"
 
 	"github.com/blockhouse-san/blockhouse/clvm/text"
-	"github.com/blockhouse-san/blockhouse/internal/textfile"
+	"github.com/blockhouse-san/blockhouse/internal/files/textfile"
 )
 
 // MaxFile is the size limit of a configuration file in bytes. lvm2's commented example has about

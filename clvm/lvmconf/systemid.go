@@ -10,7 +10,7 @@ import (
 	"strings"
 
 	"github.com/blockhouse-san/blockhouse/clvm/text"
-	"github.com/blockhouse-san/blockhouse/internal/textfile"
+	"github.com/blockhouse-san/blockhouse/internal/files/textfile"
 )
 
 // ErrSystemID reports text from which lvm2 derives no system ID.

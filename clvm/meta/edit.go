@@ -8,7 +8,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/clvm/ondisk"
 	"github.com/blockhouse-san/blockhouse/clvm/text"
-	"github.com/blockhouse-san/blockhouse/internal/advice"
+	"github.com/blockhouse-san/blockhouse/internal/text/advice"
 )
 
 // New returns a group without physical volumes. extentSize is in sectors.

@@ -12,7 +12,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"github.com/blockhouse-san/blockhouse/internal/textfile/textfiletest"
+	"github.com/blockhouse-san/blockhouse/internal/files/textfile/textfiletest"
 )
 
 var rewrite = flag.Bool("rewrite", false, "rewrite the golden files")

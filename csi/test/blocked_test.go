@@ -13,9 +13,9 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/blockhouse-san/blockhouse/api"
-	"github.com/blockhouse-san/blockhouse/internal/testnet"
-	"github.com/blockhouse-san/blockhouse/internal/testproc"
-	"github.com/blockhouse-san/blockhouse/internal/testwait"
+	"github.com/blockhouse-san/blockhouse/internal/testkit/testnet"
+	"github.com/blockhouse-san/blockhouse/internal/testkit/testproc"
+	"github.com/blockhouse-san/blockhouse/internal/testkit/testwait"
 )
 
 // kubeletTimeout is how long the kubelet waits for a call.

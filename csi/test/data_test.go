@@ -10,8 +10,8 @@ import (
 	"github.com/container-storage-interface/spec/lib/go/csi"
 	"google.golang.org/grpc/codes"
 
-	"github.com/blockhouse-san/blockhouse/internal/testproc"
-	"github.com/blockhouse-san/blockhouse/internal/testwait"
+	"github.com/blockhouse-san/blockhouse/internal/testkit/testproc"
+	"github.com/blockhouse-san/blockhouse/internal/testkit/testwait"
 )
 
 // TestData checks the contents of volumes, which csi-sanity never reads.

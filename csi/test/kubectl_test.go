@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/blockhouse-san/blockhouse/internal/testwait"
+	"github.com/blockhouse-san/blockhouse/internal/testkit/testwait"
 )
 
 // podPatience limits the waits for Kubernetes, whose nodes are slow guests.

@@ -12,8 +12,8 @@ import (
 	"github.com/container-storage-interface/spec/lib/go/csi"
 
 	"github.com/blockhouse-san/blockhouse/csi/internal/plugin"
-	"github.com/blockhouse-san/blockhouse/internal/testnet"
-	"github.com/blockhouse-san/blockhouse/internal/testproc"
+	"github.com/blockhouse-san/blockhouse/internal/testkit/testnet"
+	"github.com/blockhouse-san/blockhouse/internal/testkit/testproc"
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 )
 

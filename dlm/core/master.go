@@ -3,7 +3,7 @@ package core
 import (
 	"errors"
 
-	"github.com/blockhouse-san/blockhouse/internal/mutation"
+	"github.com/blockhouse-san/blockhouse/internal/assert/mutation"
 )
 
 // ErrDisagree means that a message contradicts the local state, so the nodes disagree about a lock.

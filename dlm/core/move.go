@@ -1,6 +1,6 @@
 package core
 
-import "github.com/blockhouse-san/blockhouse/internal/mutation"
+import "github.com/blockhouse-san/blockhouse/internal/assert/mutation"
 
 // A resource migrates to the node that uses it. Its first master is the node that requested it
 // first. When the resource has no locks and a single other node keeps requesting it, that node

@@ -4,8 +4,8 @@ import (
 	"fmt"
 	"testing"
 
-	"github.com/blockhouse-san/blockhouse/internal/mutation"
-	"github.com/blockhouse-san/blockhouse/internal/testproc"
+	"github.com/blockhouse-san/blockhouse/internal/assert/mutation"
+	"github.com/blockhouse-san/blockhouse/internal/testkit/testproc"
 )
 
 // mutations lists the rules of SAFETY §5 for Blockhouse's own locks. Each is disabled in one run.

@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/blockhouse-san/blockhouse/internal/testproc"
+	"github.com/blockhouse-san/blockhouse/internal/testkit/testproc"
 )
 
 // run runs the random simulation for one seed.

@@ -30,7 +30,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/blockhouse-san/blockhouse/internal/sockname"
+	"github.com/blockhouse-san/blockhouse/internal/network/sockname"
 )
 
 const (

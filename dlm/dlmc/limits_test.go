@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/blockhouse-san/blockhouse/internal/sockname/socknametest"
+	"github.com/blockhouse-san/blockhouse/internal/network/sockname/socknametest"
 )
 
 func TestUnprivilegedConnectionsAreLimited(t *testing.T) {

@@ -5,7 +5,7 @@ import (
 	"os"
 	"strings"
 
-	"github.com/blockhouse-san/blockhouse/internal/sockname"
+	"github.com/blockhouse-san/blockhouse/internal/network/sockname"
 )
 
 // ControldRuns reports whether dlm_controld drives the kernel's lock manager on this machine.

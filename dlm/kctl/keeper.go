@@ -17,8 +17,8 @@ import (
 	"golang.org/x/net/bpf"
 	"golang.org/x/sys/unix"
 
-	"github.com/blockhouse-san/blockhouse/internal/plockrelay"
-	"github.com/blockhouse-san/blockhouse/internal/sockname"
+	"github.com/blockhouse-san/blockhouse/internal/network/sockname"
+	"github.com/blockhouse-san/blockhouse/internal/shareddisk/plockrelay"
 )
 
 // Owner identifies the keeper process and the node for which it holds the kernel's lock manager.

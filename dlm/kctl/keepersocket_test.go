@@ -8,9 +8,9 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/blockhouse-san/blockhouse/internal/sockname"
-	"github.com/blockhouse-san/blockhouse/internal/sockname/socknametest"
-	"github.com/blockhouse-san/blockhouse/internal/testproc"
+	"github.com/blockhouse-san/blockhouse/internal/network/sockname"
+	"github.com/blockhouse-san/blockhouse/internal/network/sockname/socknametest"
+	"github.com/blockhouse-san/blockhouse/internal/testkit/testproc"
 )
 
 // runKeeper serves one connection from dial on the keeper's sockets.

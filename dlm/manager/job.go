@@ -11,7 +11,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/dlm/core"
 	"github.com/blockhouse-san/blockhouse/dlm/local"
 	"github.com/blockhouse-san/blockhouse/internal/env"
-	"github.com/blockhouse-san/blockhouse/internal/jobfile"
+	"github.com/blockhouse-san/blockhouse/internal/files/jobfile"
 	"github.com/blockhouse-san/blockhouse/internal/retry"
 )
 

@@ -14,7 +14,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/dlm/core"
 	"github.com/blockhouse-san/blockhouse/dlm/local"
-	"github.com/blockhouse-san/blockhouse/internal/sockname"
+	"github.com/blockhouse-san/blockhouse/internal/network/sockname"
 )
 
 // maxOut is the number of bytes that a client may leave unread before it is disconnected.

@@ -12,8 +12,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/dlm/core"
 	"github.com/blockhouse-san/blockhouse/dlm/local"
 	"github.com/blockhouse-san/blockhouse/dlm/wire"
+	"github.com/blockhouse-san/blockhouse/internal/assert/mutation"
 	"github.com/blockhouse-san/blockhouse/internal/env"
-	"github.com/blockhouse-san/blockhouse/internal/mutation"
 )
 
 // sweep is the interval at which resources without locks are collected. Such a resource and its

@@ -35,9 +35,9 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/blockhouse-san/blockhouse/block/bytewise"
-	"github.com/blockhouse-san/blockhouse/internal/distro"
-	"github.com/blockhouse-san/blockhouse/internal/filelock"
-	"github.com/blockhouse-san/blockhouse/internal/run"
+	"github.com/blockhouse-san/blockhouse/internal/files/filelock"
+	"github.com/blockhouse-san/blockhouse/internal/system/distro"
+	"github.com/blockhouse-san/blockhouse/internal/system/run"
 )
 
 const (

@@ -5,7 +5,7 @@ import (
 	"strings"
 	"sync"
 
-	"github.com/blockhouse-san/blockhouse/internal/redact"
+	"github.com/blockhouse-san/blockhouse/internal/text/redact"
 )
 
 // MaxOutput limits the output that is kept from a run. It equals fencing.MaxOutput, because the

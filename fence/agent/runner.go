@@ -17,7 +17,7 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/internal/env"
-	"github.com/blockhouse-san/blockhouse/internal/redact"
+	"github.com/blockhouse-san/blockhouse/internal/text/redact"
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/fencing"
 )

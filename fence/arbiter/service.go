@@ -21,9 +21,9 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/blockhouse-san/blockhouse/fence/race"
-	"github.com/blockhouse-san/blockhouse/internal/connlimit"
-	"github.com/blockhouse-san/blockhouse/internal/durable"
-	"github.com/blockhouse-san/blockhouse/internal/filelock"
+	"github.com/blockhouse-san/blockhouse/internal/files/durable"
+	"github.com/blockhouse-san/blockhouse/internal/files/filelock"
+	"github.com/blockhouse-san/blockhouse/internal/network/connlimit"
 	"github.com/blockhouse-san/blockhouse/membership/pki"
 )
 

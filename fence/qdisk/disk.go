@@ -9,7 +9,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/blockhouse-san/blockhouse/block"
-	"github.com/blockhouse-san/blockhouse/internal/rawdev"
+	"github.com/blockhouse-san/blockhouse/internal/kernel/rawdev"
 )
 
 // file is the underlying device.

@@ -1,6 +1,6 @@
 package race
 
-import "github.com/blockhouse-san/blockhouse/internal/mutation"
+import "github.com/blockhouse-san/blockhouse/internal/assert/mutation"
 
 // Half describes a node's partition at the time when it contacts another node. A forced quorum
 // starts a new cluster incarnation on an operator's confirmation that the lost nodes are powered

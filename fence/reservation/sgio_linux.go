@@ -12,7 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/blockhouse-san/blockhouse/initiator"
-	"github.com/blockhouse-san/blockhouse/internal/sgio"
+	"github.com/blockhouse-san/blockhouse/internal/kernel/sgio"
 	"github.com/blockhouse-san/blockhouse/scsi"
 )
 

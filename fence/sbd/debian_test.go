@@ -11,7 +11,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/fence/agent"
 	"github.com/blockhouse-san/blockhouse/internal/env"
-	"github.com/blockhouse-san/blockhouse/internal/testproc"
+	"github.com/blockhouse-san/blockhouse/internal/testkit/testproc"
 )
 
 // loop creates a loop device with sectors of 512 or 4096 bytes, because sbd refuses regular files.

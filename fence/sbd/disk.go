@@ -14,7 +14,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/block"
 	"github.com/blockhouse-san/blockhouse/internal/env"
-	"github.com/blockhouse-san/blockhouse/internal/rawdev"
+	"github.com/blockhouse-san/blockhouse/internal/kernel/rawdev"
 )
 
 // File is the storage behind a Disk. Reads and writes cover whole sectors and use buffers that are

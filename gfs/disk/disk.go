@@ -16,7 +16,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/blockhouse-san/blockhouse/block"
-	"github.com/blockhouse-san/blockhouse/internal/rawdev"
+	"github.com/blockhouse-san/blockhouse/internal/kernel/rawdev"
 )
 
 // Device provides random access to bytes with explicit durability. Offsets and lengths are

@@ -17,7 +17,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/gfs/gfstest/mutate"
 	"github.com/blockhouse-san/blockhouse/gfs/journal"
 	"github.com/blockhouse-san/blockhouse/gfs/ondisk"
-	"github.com/blockhouse-san/blockhouse/internal/testproc"
+	"github.com/blockhouse-san/blockhouse/internal/testkit/testproc"
 )
 
 // place is the location of a structure on the disk.

@@ -7,7 +7,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/gfs/fs"
 	"github.com/blockhouse-san/blockhouse/gfs/gfstest"
 	"github.com/blockhouse-san/blockhouse/gfs/gfstest/mutate"
-	"github.com/blockhouse-san/blockhouse/internal/testproc"
+	"github.com/blockhouse-san/blockhouse/internal/testkit/testproc"
 )
 
 // TestMutations is like TestEveryField, but picks fields, values and bytes after the headers at

@@ -16,7 +16,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/gfs/gfstest/powercut"
 	"github.com/blockhouse-san/blockhouse/gfs/mkfs"
 	"github.com/blockhouse-san/blockhouse/gfs/ondisk"
-	"github.com/blockhouse-san/blockhouse/internal/testproc"
+	"github.com/blockhouse-san/blockhouse/internal/testkit/testproc"
 )
 
 // maxCuts limits the sampled writes between two flushes. Each one costs two repairs, and there can be thousands.

@@ -13,7 +13,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/gfs/gfstest/populate"
 	"github.com/blockhouse-san/blockhouse/gfs/mkfs"
 	"github.com/blockhouse-san/blockhouse/gfs/ondisk"
-	"github.com/blockhouse-san/blockhouse/internal/testproc"
+	"github.com/blockhouse-san/blockhouse/internal/testkit/testproc"
 )
 
 // TestSystemInodes wipes master, root and each inode below master, including on filesystems whose

@@ -3,7 +3,7 @@ package mkfs
 import (
 	"testing"
 
-	"github.com/blockhouse-san/blockhouse/internal/testproc"
+	"github.com/blockhouse-san/blockhouse/internal/testkit/testproc"
 )
 
 // TestBigSparse compares the geometry on a 10 TiB sparse file with that of mkfs.gfs2. It writes 2 x

@@ -11,8 +11,8 @@ import (
 	"github.com/moby/sys/mountinfo"
 	"golang.org/x/sys/unix"
 
-	"github.com/blockhouse-san/blockhouse/internal/mountopt"
-	"github.com/blockhouse-san/blockhouse/internal/mounttable"
+	"github.com/blockhouse-san/blockhouse/internal/mount/mountopt"
+	"github.com/blockhouse-san/blockhouse/internal/mount/mounttable"
 )
 
 // Mount is a mounted GFS2 filesystem.

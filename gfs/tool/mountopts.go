@@ -9,7 +9,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/blockhouse-san/blockhouse/internal/mountopt"
+	"github.com/blockhouse-san/blockhouse/internal/mount/mountopt"
 )
 
 // MountArgs is a list of mount options, validated and translated for the kernel.

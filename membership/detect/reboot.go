@@ -1,8 +1,8 @@
 package detect
 
 import (
+	"github.com/blockhouse-san/blockhouse/internal/assert/mutation"
 	"github.com/blockhouse-san/blockhouse/internal/env"
-	"github.com/blockhouse-san/blockhouse/internal/mutation"
 )
 
 // Gone reports whether the kernel that was admitted as m has stopped, given that another kernel has

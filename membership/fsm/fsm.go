@@ -27,7 +27,7 @@ import (
 	"github.com/hashicorp/raft"
 	"go.uber.org/zap"
 
-	"github.com/blockhouse-san/blockhouse/internal/invariants"
+	"github.com/blockhouse-san/blockhouse/internal/assert/invariants"
 )
 
 // Kind is one row of a sub-machine's command table. Rows may only be appended, and a number is

@@ -3,7 +3,7 @@ package fsm
 import (
 	"slices"
 
-	"github.com/blockhouse-san/blockhouse/internal/invariants"
+	"github.com/blockhouse-san/blockhouse/internal/assert/invariants"
 )
 
 // recordsPerEntry limits the average cost of the checks. A sub-machine with n times as many records

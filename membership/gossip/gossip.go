@@ -22,7 +22,7 @@ import (
 	"github.com/hashicorp/memberlist"
 	"go.uber.org/zap"
 
-	"github.com/blockhouse-san/blockhouse/internal/connlimit"
+	"github.com/blockhouse-san/blockhouse/internal/network/connlimit"
 )
 
 // Meta is the metadata that a node sends with every alive message. Its JSON encoding is limited to

@@ -7,8 +7,8 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/blockhouse-san/blockhouse/internal/assert/mutation"
 	"github.com/blockhouse-san/blockhouse/internal/env"
-	"github.com/blockhouse-san/blockhouse/internal/mutation"
 )
 
 // While a leader waits for its disk, Raft can neither grant leases nor transfer leadership. Other goroutines

@@ -3,7 +3,7 @@ package raftlog
 import (
 	"slices"
 
-	"github.com/blockhouse-san/blockhouse/internal/mutation"
+	"github.com/blockhouse-san/blockhouse/internal/assert/mutation"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
 )
 

@@ -2,7 +2,7 @@ package control
 
 import (
 	"github.com/blockhouse-san/blockhouse/api"
-	"github.com/blockhouse-san/blockhouse/internal/advice"
+	"github.com/blockhouse-san/blockhouse/internal/text/advice"
 )
 
 // accessRule specifies which callers may use the routes of one api.Who.

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
-	"github.com/blockhouse-san/blockhouse/internal/volumekey"
+	"github.com/blockhouse-san/blockhouse/internal/volume/volumekey"
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/node/core/addrbook"
@@ -18,10 +18,10 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/feature"
 	"github.com/blockhouse-san/blockhouse/node/feature/access"
 	"github.com/blockhouse-san/blockhouse/node/feature/allowance"
-	"github.com/blockhouse-san/blockhouse/node/feature/backup"
 	"github.com/blockhouse-san/blockhouse/node/feature/capacity"
 	"github.com/blockhouse-san/blockhouse/node/feature/claims"
 	"github.com/blockhouse-san/blockhouse/node/feature/clustercheck"
+	"github.com/blockhouse-san/blockhouse/node/feature/clustersave"
 	"github.com/blockhouse-san/blockhouse/node/feature/cmanconf"
 	"github.com/blockhouse-san/blockhouse/node/feature/diagnosis"
 	"github.com/blockhouse-san/blockhouse/node/feature/disks"
@@ -70,7 +70,7 @@ type features struct {
 	// The member also calls these features directly.
 	access     *access.Access
 	acks       *problems.Acks
-	backups    *backup.Backups
+	backups    *clustersave.Backups
 	diagnosis  *diagnosis.Diagnosis
 	partitions *quorum.Partitions
 	joins      *join.Joins
@@ -119,7 +119,7 @@ func (m *member) makeFeatures() {
 	m.joins = join.New(deps, self, accounts, fences, m.volumes.Primaries, m.volumes.Replicas)
 	m.partitions = quorum.NewPartitions(deps, self, m.rules, m.laterIncarnations, m.readOnly)
 	m.restarts = upgrade.NewRestarts(deps, func() { m.kick() })
-	m.backups = backup.New(deps, m.d.restorer())
+	m.backups = clustersave.New(deps, m.d.restorer())
 	m.volumeBackups = volumebackup.New(deps, m.volumes.Loader, m.volumes.Editor)
 	m.recovery = volumerecovery.New(deps, m.volumes, m.volumeBackups)
 	verifier := verification.New(deps, m.volumes)

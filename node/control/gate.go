@@ -13,7 +13,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/fence/race"
 	"github.com/blockhouse-san/blockhouse/internal/clusterformat"
-	"github.com/blockhouse-san/blockhouse/internal/freebind"
+	"github.com/blockhouse-san/blockhouse/internal/network/freebind"
 	"github.com/blockhouse-san/blockhouse/membership/pki"
 	"github.com/blockhouse-san/blockhouse/membership/raftlog"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"

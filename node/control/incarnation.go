@@ -9,7 +9,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/blockhouse-san/blockhouse/internal/durable"
+	"github.com/blockhouse-san/blockhouse/internal/files/durable"
 	"github.com/blockhouse-san/blockhouse/node/core/localnode"
 )
 

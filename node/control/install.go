@@ -14,11 +14,11 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/core/addrbook"
 	"github.com/blockhouse-san/blockhouse/node/core/identity"
 	"github.com/blockhouse-san/blockhouse/node/core/voters"
-	"github.com/blockhouse-san/blockhouse/node/feature/backup"
+	"github.com/blockhouse-san/blockhouse/node/feature/clustersave"
 	"github.com/blockhouse-san/blockhouse/node/feature/migration"
 )
 
-// restoreNode adapts a Daemon to the backup.Node interface.
+// restoreNode adapts a Daemon to the clustersave.Node interface.
 type restoreNode struct{ d *Daemon }
 
 func (n restoreNode) Advertised(was string) (members.Addresses, string) {
@@ -27,7 +27,7 @@ func (n restoreNode) Advertised(was string) (members.Addresses, string) {
 	return n.d.advertised(identity.Identity{Host: host}), warning
 }
 
-func (n restoreNode) Install(in backup.Installation) error { return n.d.install(in) }
+func (n restoreNode) Install(in clustersave.Installation) error { return n.d.install(in) }
 
 func (n restoreNode) AwaitLease(ctx context.Context, msg string) (api.Done, error) {
 	return n.d.firstLease(ctx, n.d.member(), msg)
@@ -37,12 +37,12 @@ func (n restoreNode) AwaitForced(ctx context.Context, life uint64, p api.ForcePl
 	return n.d.awaitForced(ctx, life, p)
 }
 
-func (d *Daemon) restorer() *backup.Restorer {
-	return &backup.Restorer{Config: d.cfg, Clock: d.clock, Log: d.log, Standing: d.standing, Node: restoreNode{d}}
+func (d *Daemon) restorer() *clustersave.Restorer {
+	return &clustersave.Restorer{Config: d.cfg, Clock: d.clock, Log: d.log, Standing: d.standing, Node: restoreNode{d}}
 }
 
 // install makes this node a member of a saved cluster and opens the member.
-func (d *Daemon) install(in backup.Installation) error {
+func (d *Daemon) install(in clustersave.Installation) error {
 	if err := d.clearForRestore(in.SaveKeys); err != nil {
 		return err
 	}
@@ -71,7 +71,7 @@ func (d *Daemon) install(in backup.Installation) error {
 
 // allowMigration lets this node migrate a saved cluster of an older release, also after a restart. The
 // restore has established that no other member runs with a Raft log, and the file is the copy of the state.
-func (d *Daemon) allowMigration(in backup.Installation) error {
+func (d *Daemon) allowMigration(in clustersave.Installation) error {
 	d.start, d.mayMigrate = migration.Report{}, in.Format < clusterformat.Oldest
 	if !d.mayMigrate {
 		return nil

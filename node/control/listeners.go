@@ -4,7 +4,7 @@ import (
 	"context"
 
 	"github.com/blockhouse-san/blockhouse/api"
-	"github.com/blockhouse-san/blockhouse/internal/freebind"
+	"github.com/blockhouse-san/blockhouse/internal/network/freebind"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
 )

@@ -9,7 +9,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/blockhouse-san/blockhouse/internal/durable"
+	"github.com/blockhouse-san/blockhouse/internal/files/durable"
 	"github.com/blockhouse-san/blockhouse/node/core/supervisor"
 	"github.com/blockhouse-san/blockhouse/node/ipc"
 )

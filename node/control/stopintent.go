@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/blockhouse-san/blockhouse/internal/systemd"
+	"github.com/blockhouse-san/blockhouse/internal/system/systemd"
 )
 
 // startMayFollow reports whether a stop may be the first half of a restart. If systemd runs this

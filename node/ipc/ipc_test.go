@@ -19,7 +19,7 @@ import (
 	"go.uber.org/zap/zaptest"
 	"pgregory.net/rapid"
 
-	"github.com/blockhouse-san/blockhouse/internal/testwait"
+	"github.com/blockhouse-san/blockhouse/internal/testkit/testwait"
 )
 
 // patience limits each wait for a condition.

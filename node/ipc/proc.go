@@ -9,8 +9,8 @@ import (
 
 	"github.com/prometheus/procfs"
 
-	"github.com/blockhouse-san/blockhouse/internal/durable"
-	"github.com/blockhouse-san/blockhouse/internal/filelock"
+	"github.com/blockhouse-san/blockhouse/internal/files/durable"
+	"github.com/blockhouse-san/blockhouse/internal/files/filelock"
 )
 
 // Proc identifies a process. A PID can be reused, but the combination of PID and start time cannot.

@@ -1,6 +1,6 @@
 package ipc
 
-import "github.com/blockhouse-san/blockhouse/internal/nashost"
+import "github.com/blockhouse-san/blockhouse/internal/nas/nashost"
 
 // ShareLastServer is the request with which the services worker records the generation and the last SMB
 // clients of a file server. The body is a LastServerBody.

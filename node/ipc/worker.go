@@ -15,7 +15,7 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/blockhouse-san/blockhouse/internal/sockname"
+	"github.com/blockhouse-san/blockhouse/internal/network/sockname"
 )
 
 // Handler is implemented by a worker to handle the frames from the control process. OnState and

@@ -8,7 +8,7 @@ import (
 	"strings"
 
 	"github.com/blockhouse-san/blockhouse/api"
-	"github.com/blockhouse-san/blockhouse/internal/diskclaim"
+	"github.com/blockhouse-san/blockhouse/internal/shareddisk/diskclaim"
 )
 
 // GFS2 is a filesystem that the kernel has mounted in any mount namespace, or is mounting.

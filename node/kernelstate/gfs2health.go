@@ -8,9 +8,9 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/blockhouse-san/blockhouse/internal/diskclaim"
-	"github.com/blockhouse-san/blockhouse/internal/mountopt"
-	"github.com/blockhouse-san/blockhouse/internal/mounttable"
+	"github.com/blockhouse-san/blockhouse/internal/mount/mountopt"
+	"github.com/blockhouse-san/blockhouse/internal/mount/mounttable"
+	"github.com/blockhouse-san/blockhouse/internal/shareddisk/diskclaim"
 )
 
 // Blockage is a state of a mounted filesystem in which accesses wait.

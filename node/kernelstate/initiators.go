@@ -9,8 +9,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/blockhouse-san/blockhouse/internal/diskclaim"
-	"github.com/blockhouse-san/blockhouse/internal/openiscsi"
+	"github.com/blockhouse-san/blockhouse/internal/shareddisk/diskclaim"
+	"github.com/blockhouse-san/blockhouse/internal/system/openiscsi"
 	"github.com/blockhouse-san/blockhouse/iscsi"
 )
 

@@ -9,7 +9,7 @@ import (
 	"sort"
 	"strings"
 
-	"github.com/blockhouse-san/blockhouse/internal/advice"
+	"github.com/blockhouse-san/blockhouse/internal/text/advice"
 )
 
 // Proof is the result of checking that nothing from this node's previous incarnation is left in the

@@ -5,8 +5,8 @@ import (
 	"slices"
 
 	"github.com/blockhouse-san/blockhouse/config"
-	"github.com/blockhouse-san/blockhouse/internal/advice"
-	"github.com/blockhouse-san/blockhouse/internal/jobfile"
+	"github.com/blockhouse-san/blockhouse/internal/files/jobfile"
+	"github.com/blockhouse-san/blockhouse/internal/text/advice"
 	"github.com/blockhouse-san/blockhouse/service/statefile"
 )
 

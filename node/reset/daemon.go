@@ -11,9 +11,9 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/blockhouse-san/blockhouse/internal/filelock"
-	"github.com/blockhouse-san/blockhouse/internal/run"
-	"github.com/blockhouse-san/blockhouse/internal/systemd"
+	"github.com/blockhouse-san/blockhouse/internal/files/filelock"
+	"github.com/blockhouse-san/blockhouse/internal/system/run"
+	"github.com/blockhouse-san/blockhouse/internal/system/systemd"
 	"github.com/blockhouse-san/blockhouse/node/ipc"
 )
 

@@ -17,9 +17,9 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/config"
 	"github.com/blockhouse-san/blockhouse/hostdisk"
-	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/internal/env"
-	"github.com/blockhouse-san/blockhouse/internal/filelock"
+	"github.com/blockhouse-san/blockhouse/internal/files/filelock"
+	"github.com/blockhouse-san/blockhouse/internal/text/advice"
 	"github.com/blockhouse-san/blockhouse/node/ipc"
 	"github.com/blockhouse-san/blockhouse/node/kernelstate"
 	"github.com/blockhouse-san/blockhouse/service/statefile"

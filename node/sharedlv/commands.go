@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/clvm/meta"
-	"github.com/blockhouse-san/blockhouse/internal/run"
+	"github.com/blockhouse-san/blockhouse/internal/system/run"
 )
 
 // terminateTime is how long an interrupted command may take to exit. lvm2 blocks SIGTERM while it has suspended

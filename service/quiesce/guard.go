@@ -11,7 +11,7 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/blockhouse-san/blockhouse/internal/run"
+	"github.com/blockhouse-san/blockhouse/internal/system/run"
 )
 
 // Filesystem is a mounted filesystem.

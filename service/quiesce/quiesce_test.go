@@ -17,7 +17,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/blockhouse-san/blockhouse/internal/env"
-	"github.com/blockhouse-san/blockhouse/internal/testproc"
+	"github.com/blockhouse-san/blockhouse/internal/testkit/testproc"
 )
 
 // holdEnv makes the test binary hold a filesystem: MARKER DIR MOUNT-ID NANOSECONDS.

@@ -13,7 +13,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/blockhouse-san/blockhouse/internal/env"
-	"github.com/blockhouse-san/blockhouse/internal/floatingip"
+	"github.com/blockhouse-san/blockhouse/internal/network/floatingip"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
 )
 

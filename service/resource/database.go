@@ -16,7 +16,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/blockhouse-san/blockhouse/internal/distro"
+	"github.com/blockhouse-san/blockhouse/internal/system/distro"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
 	"github.com/blockhouse-san/blockhouse/service/supervisor"
 )

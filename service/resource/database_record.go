@@ -11,8 +11,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/blockhouse-san/blockhouse/internal/advice"
-	"github.com/blockhouse-san/blockhouse/internal/distro"
+	"github.com/blockhouse-san/blockhouse/internal/system/distro"
+	"github.com/blockhouse-san/blockhouse/internal/text/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
 )
 

@@ -4,7 +4,7 @@ import (
 	"errors"
 	"testing"
 
-	"github.com/blockhouse-san/blockhouse/internal/floatingip"
+	"github.com/blockhouse-san/blockhouse/internal/network/floatingip"
 )
 
 func TestAnEditIsRefusedForANASAddressOnNoNetwork(t *testing.T) {

@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/blockhouse-san/blockhouse/internal/nashost"
+	"github.com/blockhouse-san/blockhouse/internal/nas/nashost"
 )
 
 func TestAClientIsNotTheReasonForAFailure(t *testing.T) {

@@ -3,7 +3,7 @@ package resource
 import (
 	"go.uber.org/zap"
 
-	"github.com/blockhouse-san/blockhouse/internal/nashost"
+	"github.com/blockhouse-san/blockhouse/internal/nas/nashost"
 )
 
 // maxLoggedLogins limits the messages of one call of logFailedLogins, so that a client cannot flood

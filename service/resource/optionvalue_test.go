@@ -3,7 +3,7 @@ package resource
 import (
 	"testing"
 
-	"github.com/blockhouse-san/blockhouse/internal/testproc"
+	"github.com/blockhouse-san/blockhouse/internal/testkit/testproc"
 )
 
 // MariaDB starts with none of these values, so an edit that sets one would stop the database on

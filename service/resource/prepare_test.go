@@ -9,7 +9,7 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/blockhouse-san/blockhouse/internal/testproc"
+	"github.com/blockhouse-san/blockhouse/internal/testkit/testproc"
 )
 
 // shell runs a script in dir, with the test's programs first in PATH.

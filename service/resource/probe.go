@@ -9,7 +9,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/blockhouse-san/blockhouse/internal/run"
+	"github.com/blockhouse-san/blockhouse/internal/system/run"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
 	"github.com/blockhouse-san/blockhouse/service/supervisor"
 )

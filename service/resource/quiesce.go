@@ -10,8 +10,8 @@ import (
 
 	"github.com/moby/sys/mountinfo"
 
-	"github.com/blockhouse-san/blockhouse/internal/mountopt"
-	"github.com/blockhouse-san/blockhouse/internal/mounttable"
+	"github.com/blockhouse-san/blockhouse/internal/mount/mountopt"
+	"github.com/blockhouse-san/blockhouse/internal/mount/mounttable"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
 	"github.com/blockhouse-san/blockhouse/service/quiesce"
 )

@@ -10,7 +10,7 @@ import (
 	"github.com/moby/sys/mountinfo"
 	"go.uber.org/zap"
 
-	"github.com/blockhouse-san/blockhouse/internal/mounttable"
+	"github.com/blockhouse-san/blockhouse/internal/mount/mounttable"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
 	"github.com/blockhouse-san/blockhouse/service/quiesce"
 )

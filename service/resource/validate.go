@@ -10,7 +10,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/blockhouse-san/blockhouse/internal/mountopt"
+	"github.com/blockhouse-san/blockhouse/internal/mount/mountopt"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
 )
 

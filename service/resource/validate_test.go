@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/blockhouse-san/blockhouse/internal/floatingip"
+	"github.com/blockhouse-san/blockhouse/internal/network/floatingip"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
 )
 

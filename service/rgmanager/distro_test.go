@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/blockhouse-san/blockhouse/internal/distro"
+	"github.com/blockhouse-san/blockhouse/internal/system/distro"
 )
 
 func TestPathsFollowTheDistribution(t *testing.T) {

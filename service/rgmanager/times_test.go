@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/config/clusterconf"
-	"github.com/blockhouse-san/blockhouse/internal/testproc"
+	"github.com/blockhouse-san/blockhouse/internal/testkit/testproc"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
 )
 

@@ -15,7 +15,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/blockhouse-san/blockhouse/internal/redact"
+	"github.com/blockhouse-san/blockhouse/internal/text/redact"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
 )
 

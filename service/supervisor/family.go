@@ -8,7 +8,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/blockhouse-san/blockhouse/internal/proctree"
+	"github.com/blockhouse-san/blockhouse/internal/system/proctree"
 )
 
 // Family is a command and all its descendants, including those that daemonize. A process that has a

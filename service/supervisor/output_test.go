@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/blockhouse-san/blockhouse/internal/testwait"
+	"github.com/blockhouse-san/blockhouse/internal/testkit/testwait"
 )
 
 // A daemon that keeps the output of its init script uses no space in run_dir, and is never blocked.

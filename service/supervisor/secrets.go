@@ -5,7 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/blockhouse-san/blockhouse/internal/redact"
+	"github.com/blockhouse-san/blockhouse/internal/text/redact"
 )
 
 // secretsEntry is the prefix of the environment entry that lists the secrets, one per line.

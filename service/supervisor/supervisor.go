@@ -16,12 +16,12 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/blockhouse-san/blockhouse/internal/assert/mutation"
 	"github.com/blockhouse-san/blockhouse/internal/env"
-	"github.com/blockhouse-san/blockhouse/internal/floatingip"
-	"github.com/blockhouse-san/blockhouse/internal/leasefile"
-	"github.com/blockhouse-san/blockhouse/internal/mutation"
-	"github.com/blockhouse-san/blockhouse/internal/nashost"
-	"github.com/blockhouse-san/blockhouse/internal/sockname"
+	"github.com/blockhouse-san/blockhouse/internal/files/leasefile"
+	"github.com/blockhouse-san/blockhouse/internal/nas/nashost"
+	"github.com/blockhouse-san/blockhouse/internal/network/floatingip"
+	"github.com/blockhouse-san/blockhouse/internal/network/sockname"
 )
 
 // These are the files of a supervisor, in the directory of its service.

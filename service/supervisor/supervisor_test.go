@@ -18,9 +18,9 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/blockhouse-san/blockhouse/internal/env"
-	"github.com/blockhouse-san/blockhouse/internal/leasefile"
-	"github.com/blockhouse-san/blockhouse/internal/proctree"
-	"github.com/blockhouse-san/blockhouse/internal/testwait"
+	"github.com/blockhouse-san/blockhouse/internal/files/leasefile"
+	"github.com/blockhouse-san/blockhouse/internal/system/proctree"
+	"github.com/blockhouse-san/blockhouse/internal/testkit/testwait"
 )
 
 // holdEnv makes the test binary run as the supervisor for the directory in its value.

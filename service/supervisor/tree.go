@@ -11,7 +11,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/blockhouse-san/blockhouse/internal/proctree"
+	"github.com/blockhouse-san/blockhouse/internal/system/proctree"
 )
 
 // tree tracks all descendants of this process. An orphaned descendant becomes a child of this

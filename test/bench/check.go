@@ -16,8 +16,8 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/cli/clustercheck"
-	"github.com/blockhouse-san/blockhouse/internal/testproc"
-	"github.com/blockhouse-san/blockhouse/internal/testreaper"
+	"github.com/blockhouse-san/blockhouse/internal/testkit/testproc"
+	"github.com/blockhouse-san/blockhouse/internal/testkit/testreaper"
 	"github.com/blockhouse-san/blockhouse/test/bench/load"
 )
 

@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
-	"github.com/blockhouse-san/blockhouse/internal/testreaper"
+	"github.com/blockhouse-san/blockhouse/internal/testkit/testreaper"
 )
 
 // growthGoal is the highest acceptable ratio between the costs of an operation at the two sizes.

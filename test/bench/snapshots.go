@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
-	"github.com/blockhouse-san/blockhouse/internal/testreaper"
+	"github.com/blockhouse-san/blockhouse/internal/testkit/testreaper"
 	"github.com/blockhouse-san/blockhouse/test/bench/load"
 )
 

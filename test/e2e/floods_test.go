@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/blockhouse-san/blockhouse/internal/connlimit"
+	"github.com/blockhouse-san/blockhouse/internal/network/connlimit"
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 )
 

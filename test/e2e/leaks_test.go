@@ -26,9 +26,9 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/fence/arbiter"
-	"github.com/blockhouse-san/blockhouse/internal/testproc"
-	"github.com/blockhouse-san/blockhouse/internal/testreceiver"
-	"github.com/blockhouse-san/blockhouse/node/core/backup"
+	"github.com/blockhouse-san/blockhouse/internal/testkit/testproc"
+	"github.com/blockhouse-san/blockhouse/internal/testkit/testreceiver"
+	"github.com/blockhouse-san/blockhouse/node/core/savefile"
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 )
 
@@ -109,7 +109,7 @@ func savedState(t *testing.T, file, passphrase string) []byte {
 	if err != nil {
 		t.Fatal(err)
 	}
-	_, _, state, err := backup.Decode(b, passphrase)
+	_, _, state, err := savefile.Decode(b, passphrase)
 	if err != nil {
 		t.Fatal(err)
 	}

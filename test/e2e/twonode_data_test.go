@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
-	"github.com/blockhouse-san/blockhouse/internal/testnet"
+	"github.com/blockhouse-san/blockhouse/internal/testkit/testnet"
 )
 
 // TestTiebreakPrefersCurrentData partitions a pair of which only n2 has an in-sync replica.

@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/blockhouse-san/blockhouse/internal/testproc"
+	"github.com/blockhouse-san/blockhouse/internal/testkit/testproc"
 )
 
 // ownConfiguration is what the administrator has added to Debian's configuration. The binary log has

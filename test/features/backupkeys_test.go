@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
-	"github.com/blockhouse-san/blockhouse/internal/testproc"
-	"github.com/blockhouse-san/blockhouse/node/core/backup"
+	"github.com/blockhouse-san/blockhouse/internal/testkit/testproc"
+	"github.com/blockhouse-san/blockhouse/node/core/savefile"
 	"github.com/blockhouse-san/blockhouse/node/feature/volumebackup/repo"
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster/inprocess"
@@ -83,7 +83,7 @@ func TestScheduledBackupStoresTheSavedCluster(t *testing.T) {
 	file := savedClustersIn(sealed)[0]
 	object, _ := os.ReadFile(file)
 	inner, key, _ := repo.UnlockSave(object, keysPassphrase)
-	if _, keys, _, err := backup.Decode(inner, key); err != nil || keys.AuthorityKey != "" || keys.Gossip != nil {
+	if _, keys, _, err := savefile.Decode(inner, key); err != nil || keys.AuthorityKey != "" || keys.Gossip != nil {
 		t.Errorf("the save must be readable, and must not grant access to the cluster: %v", err)
 	}
 

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
-	"github.com/blockhouse-san/blockhouse/internal/testproc"
+	"github.com/blockhouse-san/blockhouse/internal/testkit/testproc"
 )
 
 // TestClassicSetup follows docs/manual/coming-from-tgt-and-cman.md on three machines with systemd and

@@ -3,7 +3,7 @@ package lab
 import (
 	"testing"
 
-	"github.com/blockhouse-san/blockhouse/internal/testproc"
+	"github.com/blockhouse-san/blockhouse/internal/testkit/testproc"
 )
 
 // TestConsoleAsInstalled opens the web console of the installed package under systemd, and keeps

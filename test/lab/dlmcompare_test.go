@@ -13,7 +13,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/dlm"
 	"github.com/blockhouse-san/blockhouse/dlm/core"
 	"github.com/blockhouse-san/blockhouse/dlm/dlmtest"
-	"github.com/blockhouse-san/blockhouse/internal/testproc"
+	"github.com/blockhouse-san/blockhouse/internal/testkit/testproc"
 	"github.com/blockhouse-san/blockhouse/test/internal/lockprog"
 )
 

@@ -3,7 +3,7 @@ package lab
 import (
 	"testing"
 
-	"github.com/blockhouse-san/blockhouse/internal/testproc"
+	"github.com/blockhouse-san/blockhouse/internal/testkit/testproc"
 )
 
 // A fenced host completes the reboot that status advises, although an application is blocked on GFS2. A service

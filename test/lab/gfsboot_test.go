@@ -3,7 +3,7 @@ package lab
 import (
 	"testing"
 
-	"github.com/blockhouse-san/blockhouse/internal/testproc"
+	"github.com/blockhouse-san/blockhouse/internal/testkit/testproc"
 )
 
 // On a machine with systemd and the installed package, GFS2 has errors=panic after disk attach,

@@ -16,7 +16,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/gfs/fs"
 	"github.com/blockhouse-san/blockhouse/gfs/fsck"
 	"github.com/blockhouse-san/blockhouse/gfs/journal"
-	"github.com/blockhouse-san/blockhouse/internal/testproc"
+	"github.com/blockhouse-san/blockhouse/internal/testkit/testproc"
 )
 
 // mounted lists the sizes and mkfs-gfs options of the filesystems that the kernel mounts.

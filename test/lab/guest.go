@@ -19,8 +19,8 @@ import (
 	"golang.org/x/sys/cpu"
 	"golang.org/x/sys/unix"
 
-	"github.com/blockhouse-san/blockhouse/internal/testnet"
-	"github.com/blockhouse-san/blockhouse/internal/testproc"
+	"github.com/blockhouse-san/blockhouse/internal/testkit/testnet"
+	"github.com/blockhouse-san/blockhouse/internal/testkit/testproc"
 	"github.com/blockhouse-san/blockhouse/test/lab/internal/agent"
 )
 

@@ -12,8 +12,8 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/block/nbd"
-	"github.com/blockhouse-san/blockhouse/internal/testnet"
-	"github.com/blockhouse-san/blockhouse/internal/testwait"
+	"github.com/blockhouse-san/blockhouse/internal/testkit/testnet"
+	"github.com/blockhouse-san/blockhouse/internal/testkit/testwait"
 	"github.com/blockhouse-san/blockhouse/test/ledger"
 )
 

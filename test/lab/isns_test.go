@@ -9,9 +9,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/blockhouse-san/blockhouse/internal/testnet"
-	"github.com/blockhouse-san/blockhouse/internal/testproc"
-	"github.com/blockhouse-san/blockhouse/internal/testwait"
+	"github.com/blockhouse-san/blockhouse/internal/testkit/testnet"
+	"github.com/blockhouse-san/blockhouse/internal/testkit/testproc"
+	"github.com/blockhouse-san/blockhouse/internal/testkit/testwait"
 )
 
 // tgtd is Debian's target, running in its own network namespace with its default portals.

@@ -6,8 +6,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/blockhouse-san/blockhouse/internal/testnet"
-	"github.com/blockhouse-san/blockhouse/internal/testproc"
+	"github.com/blockhouse-san/blockhouse/internal/testkit/testnet"
+	"github.com/blockhouse-san/blockhouse/internal/testkit/testproc"
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 )
 

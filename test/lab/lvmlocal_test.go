@@ -3,7 +3,7 @@ package lab
 import (
 	"testing"
 
-	"github.com/blockhouse-san/blockhouse/internal/testproc"
+	"github.com/blockhouse-san/blockhouse/internal/testkit/testproc"
 )
 
 // TestLocalLogicalVolumeAsLUN checks that a LUN on a logical volume of a local group survives

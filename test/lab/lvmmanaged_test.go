@@ -3,7 +3,7 @@ package lab
 import (
 	"testing"
 
-	"github.com/blockhouse-san/blockhouse/internal/testproc"
+	"github.com/blockhouse-san/blockhouse/internal/testkit/testproc"
 )
 
 // TestLVMManagedFilesystem takes GFS2 on a shared logical volume through its life on two kernels: it is created,

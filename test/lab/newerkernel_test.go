@@ -13,8 +13,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/blockhouse-san/blockhouse/internal/netconsole"
-	"github.com/blockhouse-san/blockhouse/internal/testproc"
+	"github.com/blockhouse-san/blockhouse/internal/kernel/netconsole"
+	"github.com/blockhouse-san/blockhouse/internal/testkit/testproc"
 )
 
 // newerKernel is the directory in which `make deps` unpacks a kernel that is newer than

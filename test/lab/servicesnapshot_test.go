@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/blockhouse-san/blockhouse/internal/testproc"
+	"github.com/blockhouse-san/blockhouse/internal/testkit/testproc"
 )
 
 // TestServiceSnapshotIsAttached takes snapshots of a filesystem on a multipath disk, with and without

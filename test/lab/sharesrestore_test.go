@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/blockhouse-san/blockhouse/internal/testproc"
+	"github.com/blockhouse-san/blockhouse/internal/testkit/testproc"
 )
 
 // TestSharesRestore rolls a share back, switches its service to a clone, and serves the old volume from

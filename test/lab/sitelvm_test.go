@@ -10,7 +10,7 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/blockhouse-san/blockhouse/internal/testproc"
+	"github.com/blockhouse-san/blockhouse/internal/testkit/testproc"
 )
 
 var flagSteps = flag.String("lab.steps", "", "steps of TestSiteLogicalVolumes, as the test logs them, instead of a generated sequence")

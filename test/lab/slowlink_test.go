@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/blockhouse-san/blockhouse/internal/testnet"
+	"github.com/blockhouse-san/blockhouse/internal/testkit/testnet"
 )
 
 // TestSlowLink checks that a host keeps its session while it reads 32 MiB at a time over a 10 MB/s

@@ -3,7 +3,7 @@ package lab
 import (
 	"testing"
 
-	"github.com/blockhouse-san/blockhouse/internal/testnet"
+	"github.com/blockhouse-san/blockhouse/internal/testkit/testnet"
 )
 
 // TestStrandedHost takes only the iSCSI path from a host that holds GFS2 locks. That host keeps its lease,

@@ -13,7 +13,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/blockhouse-san/blockhouse/internal/testproc"
+	"github.com/blockhouse-san/blockhouse/internal/testkit/testproc"
 )
 
 // erasureRule restricts where the product may use names that destroy data (SAFETY §11.1).

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/blockhouse-san/blockhouse/internal/testproc"
+	"github.com/blockhouse-san/blockhouse/internal/testkit/testproc"
 )
 
 const module = "github.com/blockhouse-san/blockhouse/"
@@ -56,7 +56,7 @@ var mayImport = map[string]string{
 	"hostdisk":  library,
 	"webui":     "api internal",
 	// hostdisk and the node share this code, which is not part of the public API.
-	"internal/gfs2extend": leaves + "api gfs",
+	"internal/shareddisk/gfs2extend": leaves + "api gfs",
 
 	"node/erasure":     library,
 	"node/ipc":         library,

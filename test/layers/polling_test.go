@@ -16,7 +16,7 @@ var testCode = regexp.MustCompile(notProduct)
 // mayPoll reports whether the file may have a polling function of its own. The faults of
 // test/gray must begin and end on time, and have no limit after which a test fails.
 func mayPoll(path string) bool {
-	return !testCode.MatchString(path) || strings.HasPrefix(path, "internal/testwait/") ||
+	return !testCode.MatchString(path) || strings.HasPrefix(path, "internal/testkit/testwait/") ||
 		path == "test/gray/faults_test.go"
 }
 
@@ -80,7 +80,7 @@ func TestPollingFunctionsAreRefused(t *testing.T) {
 		{"p/p_test.go", eventually, true},
 		{"test/lab/lab.go", eventually, true},
 		{"dlm/dlmtest/p.go", eventually, true},
-		{"internal/testwait/wait.go", eventually, false},
+		{"internal/testkit/testwait/wait.go", eventually, false},
 		{"node/p/p.go", eventually, false},
 		{"p_test.go", `func (r *rig) f(try func() error) { for ; try() != nil; time.Sleep(d) {} }`, true},
 		{"p_test.go", `var f = func(ok func(S) (bool, string)) { for range 9 { ok(s); <-time.After(d) } }`, true},

@@ -12,7 +12,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/blockhouse-san/blockhouse/internal/testproc"
+	"github.com/blockhouse-san/blockhouse/internal/testkit/testproc"
 )
 
 // styleRule is a rule that no linter of `make lint` can express.
@@ -31,7 +31,7 @@ var styleRules = map[string]styleRule{
 	// Package latency doubles the bounds of its buckets.
 	"delay": {doublesDelay, regexp.MustCompile(notProduct + `|^internal/(retry|latency)/`).MatchString,
 		"this doubles a delay by hand; use retry.Backoff or retry.Delay"},
-	"socket": {listensOnUnixSocket, regexp.MustCompile(notProduct + `|^internal/sockname/`).MatchString,
+	"socket": {listensOnUnixSocket, regexp.MustCompile(notProduct + `|^internal/network/sockname/`).MatchString,
 		"this listens on a Unix socket by hand; use sockname.Listen or sockname.Replace"},
 	"poll": {polls, mayPoll, "this function polls for a condition by hand; use testwait.Until"},
 	"path": {namesPath, mayNamePaths, "this client names a path of the API; pass the route's declaration to api.Call"},

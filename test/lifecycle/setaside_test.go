@@ -4,7 +4,7 @@ import (
 	"slices"
 
 	"github.com/blockhouse-san/blockhouse/api"
-	"github.com/blockhouse-san/blockhouse/internal/testwait"
+	"github.com/blockhouse-san/blockhouse/internal/testkit/testwait"
 )
 
 // setAside returns the set-aside replicas.

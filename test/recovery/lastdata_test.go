@@ -3,7 +3,7 @@ package recovery
 import (
 	"testing"
 
-	"github.com/blockhouse-san/blockhouse/internal/testproc"
+	"github.com/blockhouse-san/blockhouse/internal/testkit/testproc"
 )
 
 // After a power cut, the primary has lost its data file, and the replica on n3 waits for it.

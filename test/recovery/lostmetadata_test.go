@@ -3,7 +3,7 @@ package recovery
 import (
 	"testing"
 
-	"github.com/blockhouse-san/blockhouse/internal/testproc"
+	"github.com/blockhouse-san/blockhouse/internal/testkit/testproc"
 )
 
 // The newest replica has lost its metadata, and is open when an operator promotes an older one.

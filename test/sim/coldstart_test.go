@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/blockhouse-san/blockhouse/internal/testproc"
+	"github.com/blockhouse-san/blockhouse/internal/testkit/testproc"
 )
 
 // coldStart returns a cluster with power fences in which all nodes lose power together. They boot

@@ -6,8 +6,8 @@ import (
 	"strconv"
 	"testing"
 
-	"github.com/blockhouse-san/blockhouse/internal/mutation"
-	"github.com/blockhouse-san/blockhouse/internal/testproc"
+	"github.com/blockhouse-san/blockhouse/internal/assert/mutation"
+	"github.com/blockhouse-san/blockhouse/internal/testkit/testproc"
 )
 
 // mutationCase is a disabled safety rule whose absence the simulation must detect.

@@ -4,8 +4,8 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/fence/race"
+	"github.com/blockhouse-san/blockhouse/internal/assert/mutation"
 	"github.com/blockhouse-san/blockhouse/internal/env"
-	"github.com/blockhouse-san/blockhouse/internal/mutation"
 )
 
 // The third suite simulates a split brain. An operator forces quorum on one node in the mistaken

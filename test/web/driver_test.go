@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
-	"github.com/blockhouse-san/blockhouse/internal/testproc"
+	"github.com/blockhouse-san/blockhouse/internal/testkit/testproc"
 )
 
 // scenarioLimit ends a scenario that hangs. Each step of a scenario has a much shorter limit.

@@ -21,7 +21,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/cli/verbs"
-	"github.com/blockhouse-san/blockhouse/internal/testproc"
+	"github.com/blockhouse-san/blockhouse/internal/testkit/testproc"
 	"github.com/blockhouse-san/blockhouse/membership/pki"
 )
 
@@ -96,7 +96,7 @@ func TestAdviceOpensItsForm(t *testing.T) {
 	}
 	for _, command := range confirmed {
 		if a, _ := api.ActionOf(command).Unpack(); !a.LastResort {
-			t.Errorf("%s must be a last resort in internal/advice/lastresort.go", command)
+			t.Errorf("%s must be a last resort in internal/text/advice/lastresort.go", command)
 		}
 	}
 }

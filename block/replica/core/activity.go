@@ -1,8 +1,8 @@
 package core
 
 import (
+	"github.com/blockhouse-san/blockhouse/internal/assert/mutation"
 	"github.com/blockhouse-san/blockhouse/internal/env"
-	"github.com/blockhouse-san/blockhouse/internal/mutation"
 )
 
 // The activity log lists the extents in which this replica may differ from the others after a

@@ -5,8 +5,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/blockhouse-san/blockhouse/internal/assert/mutation"
 	"github.com/blockhouse-san/blockhouse/internal/env"
-	"github.com/blockhouse-san/blockhouse/internal/mutation"
 )
 
 // A disk can be rolled back to an older state by a VM snapshot, a backup, or a stale mirror leg.

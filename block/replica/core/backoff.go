@@ -3,7 +3,7 @@ package core
 import (
 	"time"
 
-	"github.com/blockhouse-san/blockhouse/internal/mutation"
+	"github.com/blockhouse-san/blockhouse/internal/assert/mutation"
 	"github.com/blockhouse-san/blockhouse/internal/retry"
 )
 

@@ -1,8 +1,8 @@
 package core
 
 import (
+	"github.com/blockhouse-san/blockhouse/internal/assert/mutation"
 	"github.com/blockhouse-san/blockhouse/internal/env"
-	"github.com/blockhouse-san/blockhouse/internal/mutation"
 )
 
 // This file slows the hosts down for a returning replica that falls behind (SAFETY §1.66). That replica

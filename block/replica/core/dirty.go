@@ -5,7 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/blockhouse-san/blockhouse/internal/mutation"
+	"github.com/blockhouse-san/blockhouse/internal/assert/mutation"
 )
 
 // dirtyMap is the bitmap of the chunks that a replica outside the in-sync set is missing. Every

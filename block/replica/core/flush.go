@@ -3,7 +3,7 @@ package core
 import (
 	"slices"
 
-	"github.com/blockhouse-san/blockhouse/internal/mutation"
+	"github.com/blockhouse-san/blockhouse/internal/assert/mutation"
 )
 
 // A flush makes all acknowledged writes durable on every replica in the effective set. The primary

@@ -3,8 +3,8 @@ package core
 import (
 	"time"
 
+	"github.com/blockhouse-san/blockhouse/internal/assert/mutation"
 	"github.com/blockhouse-san/blockhouse/internal/env"
-	"github.com/blockhouse-san/blockhouse/internal/mutation"
 )
 
 // The primary requests its lease by sending a beacon to every other replica. A response is a grant

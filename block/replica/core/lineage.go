@@ -5,7 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/blockhouse-san/blockhouse/internal/mutation"
+	"github.com/blockhouse-san/blockhouse/internal/assert/mutation"
 )
 
 // A forced quorum gives a volume a new lineage without choosing a replica. The record may then call

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/block/replica/core"
-	"github.com/blockhouse-san/blockhouse/internal/testproc"
+	"github.com/blockhouse-san/blockhouse/internal/testkit/testproc"
 )
 
 // largeLab returns a pair whose volume has the given number of extents. Only the first blocks may be

@@ -6,8 +6,8 @@ import (
 	"math"
 	"time"
 
+	"github.com/blockhouse-san/blockhouse/internal/assert/mutation"
 	"github.com/blockhouse-san/blockhouse/internal/env"
-	"github.com/blockhouse-san/blockhouse/internal/mutation"
 )
 
 // Member is one replica of a replicated volume. It is not safe for concurrent use. The runner calls

@@ -3,7 +3,7 @@ package core
 import (
 	"fmt"
 
-	"github.com/blockhouse-san/blockhouse/internal/mutation"
+	"github.com/blockhouse-san/blockhouse/internal/assert/mutation"
 )
 
 // A volume can require a minimum number of in-sync replicas (SAFETY §1.56). Below the minimum, the

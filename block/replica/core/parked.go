@@ -3,7 +3,7 @@ package core
 import (
 	"slices"
 
-	"github.com/blockhouse-san/blockhouse/internal/mutation"
+	"github.com/blockhouse-san/blockhouse/internal/assert/mutation"
 )
 
 // A resync holds a range lock only while it reads the local store, and not while it waits for the

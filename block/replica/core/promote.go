@@ -5,8 +5,8 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/blockhouse-san/blockhouse/internal/assert/mutation"
 	"github.com/blockhouse-san/blockhouse/internal/env"
-	"github.com/blockhouse-san/blockhouse/internal/mutation"
 )
 
 // This file implements promotion. A compare-and-set on the volume record selects the primary. The

@@ -5,7 +5,7 @@ import (
 	"errors"
 	"slices"
 
-	"github.com/blockhouse-san/blockhouse/internal/mutation"
+	"github.com/blockhouse-san/blockhouse/internal/assert/mutation"
 )
 
 // The primary reads from its local store once no write overlaps the range. The data is known to be

@@ -4,8 +4,8 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/blockhouse-san/blockhouse/internal/assert/mutation"
 	"github.com/blockhouse-san/blockhouse/internal/env"
-	"github.com/blockhouse-san/blockhouse/internal/mutation"
 )
 
 // This file handles the volume record and changes to it. A replica accepts a configuration only

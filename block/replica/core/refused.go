@@ -3,7 +3,7 @@ package core
 import (
 	"errors"
 
-	"github.com/blockhouse-san/blockhouse/internal/mutation"
+	"github.com/blockhouse-san/blockhouse/internal/assert/mutation"
 )
 
 // A backing store may refuse a write without having failed. Either it is out of space, or it cannot

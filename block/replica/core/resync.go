@@ -4,8 +4,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/blockhouse-san/blockhouse/internal/assert/mutation"
 	"github.com/blockhouse-san/blockhouse/internal/env"
-	"github.com/blockhouse-san/blockhouse/internal/mutation"
 )
 
 // This file implements resync. A returning replica first promises the epoch, so that no older write

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/block/replica/core"
-	"github.com/blockhouse-san/blockhouse/internal/testproc"
+	"github.com/blockhouse-san/blockhouse/internal/testkit/testproc"
 )
 
 // The log of a volume of 1 TiB stays within its size in bytes, and covers the volume if it may.

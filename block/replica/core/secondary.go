@@ -1,7 +1,7 @@
 package core
 
 import (
-	"github.com/blockhouse-san/blockhouse/internal/mutation"
+	"github.com/blockhouse-san/blockhouse/internal/assert/mutation"
 )
 
 // This file implements the secondary role. A secondary accepts requests from one stream at a time,

@@ -4,8 +4,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/blockhouse-san/blockhouse/internal/assert/mutation"
 	"github.com/blockhouse-san/blockhouse/internal/env"
-	"github.com/blockhouse-san/blockhouse/internal/mutation"
 )
 
 // This file finds a disk that works, but is much slower than those of the other replicas. All

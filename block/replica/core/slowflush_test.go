@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/block/replica/core"
-	"github.com/blockhouse-san/blockhouse/internal/testproc"
+	"github.com/blockhouse-san/blockhouse/internal/testkit/testproc"
 )
 
 // One flush of a secondary takes 2.5 s, which is half of the time that a flush may take. The

@@ -5,7 +5,7 @@ import (
 	"math"
 	"slices"
 
-	"github.com/blockhouse-san/blockhouse/internal/mutation"
+	"github.com/blockhouse-san/blockhouse/internal/assert/mutation"
 )
 
 // A snapshot must have the same contents on every replica. The primary locks the whole volume against

@@ -4,8 +4,8 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/blockhouse-san/blockhouse/internal/assert/mutation"
 	"github.com/blockhouse-san/blockhouse/internal/env"
-	"github.com/blockhouse-san/blockhouse/internal/mutation"
 )
 
 // This file decides when a replica's disk counts as stalled. The age of an operation proves nothing

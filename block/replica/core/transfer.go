@@ -3,7 +3,7 @@ package core
 import (
 	"slices"
 
-	"github.com/blockhouse-san/blockhouse/internal/mutation"
+	"github.com/blockhouse-san/blockhouse/internal/assert/mutation"
 )
 
 // Allocation is replicated along with the data. A hole is sent as an Unmap (SAFETY §1.38). A resync

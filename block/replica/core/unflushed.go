@@ -1,8 +1,8 @@
 package core
 
 import (
+	"github.com/blockhouse-san/blockhouse/internal/assert/mutation"
 	"github.com/blockhouse-san/blockhouse/internal/env"
-	"github.com/blockhouse-san/blockhouse/internal/mutation"
 )
 
 // After a failed flush, any write that was not flushed before may be missing from the store.

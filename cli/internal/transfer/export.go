@@ -7,7 +7,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/block"
-	"github.com/blockhouse-san/blockhouse/internal/diskimage"
+	"github.com/blockhouse-san/blockhouse/internal/volume/diskimage"
 )
 
 // readSize is the length of a request. It is the largest for which every process on the way has pooled buffers.

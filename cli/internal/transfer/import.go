@@ -9,8 +9,8 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/blockhouse-san/blockhouse/api"
-	"github.com/blockhouse-san/blockhouse/internal/diskimage"
-	"github.com/blockhouse-san/blockhouse/internal/sparse"
+	"github.com/blockhouse-san/blockhouse/internal/volume/diskimage"
+	"github.com/blockhouse-san/blockhouse/internal/volume/sparse"
 )
 
 // Import is a new volume that is being filled.
@@ -71,7 +71,7 @@ func (m *Import) send(ctx context.Context, p []byte, off int64) error {
 	if to == 0 {
 		return nil
 	}
-	write := m.writeAt(off+from).WithBytes(p[from:to])
+	write := m.writeAt(off + from).WithBytes(p[from:to])
 	for {
 		err := m.client.retry(ctx, func(ctx context.Context) error { return write.SendInto(ctx, m.client.API, nil) })
 		if err == nil || api.AsError(err).Reason != api.ReasonNoSpace {

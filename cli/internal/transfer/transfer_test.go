@@ -18,7 +18,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/blockhouse-san/blockhouse/api"
-	"github.com/blockhouse-san/blockhouse/internal/diskimage"
+	"github.com/blockhouse-san/blockhouse/internal/volume/diskimage"
 )
 
 func TestMain(m *testing.M) {

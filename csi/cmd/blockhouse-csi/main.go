@@ -21,7 +21,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/csi/internal/node"
 	"github.com/blockhouse-san/blockhouse/csi/internal/plugin"
 	"github.com/blockhouse-san/blockhouse/internal/logging"
-	"github.com/blockhouse-san/blockhouse/internal/quantity"
+	"github.com/blockhouse-san/blockhouse/internal/text/quantity"
 	"github.com/blockhouse-san/blockhouse/internal/version"
 )
 

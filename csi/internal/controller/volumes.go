@@ -12,7 +12,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/cli/size"
 	"github.com/blockhouse-san/blockhouse/csi/internal/plugin"
-	"github.com/blockhouse-san/blockhouse/internal/advice"
+	"github.com/blockhouse-san/blockhouse/internal/text/advice"
 )
 
 // DeleteVolume deletes a volume that is not attached. The cluster keeps its snapshots, or refuses the

@@ -16,8 +16,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/api/token"
 	"github.com/blockhouse-san/blockhouse/csi/internal/plugin"
-	"github.com/blockhouse-san/blockhouse/internal/durable"
-	"github.com/blockhouse-san/blockhouse/internal/mutation"
+	"github.com/blockhouse-san/blockhouse/internal/assert/mutation"
+	"github.com/blockhouse-san/blockhouse/internal/files/durable"
 	"github.com/blockhouse-san/blockhouse/membership/pki"
 )
 
@@ -159,8 +159,8 @@ func call[Q, R any](ctx context.Context, c *connection, route api.Endpoint[Q, R]
 	ctx, cancel := context.WithTimeout(ctx, requestTime)
 	defer cancel()
 	request := route.With(q)
-err = client.Do(ctx, request.Method, request.URL(), request.Body, &response)
-return response, err
+	err = client.Do(ctx, request.Method, request.URL(), request.Body, &response)
+	return response, err
 }
 
 // Attach returns the login details of a disk that the controller has attached to this node.

@@ -15,8 +15,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/csi/internal/plugin"
 	"github.com/blockhouse-san/blockhouse/hostdisk"
-	"github.com/blockhouse-san/blockhouse/internal/advice"
-	"github.com/blockhouse-san/blockhouse/internal/mounttable"
+	"github.com/blockhouse-san/blockhouse/internal/mount/mounttable"
+	"github.com/blockhouse-san/blockhouse/internal/text/advice"
 )
 
 // deviceFile is the file in the staging directory onto which a block volume's device is mounted.

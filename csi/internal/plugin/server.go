@@ -15,7 +15,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
-	"github.com/blockhouse-san/blockhouse/internal/sockname"
+	"github.com/blockhouse-san/blockhouse/internal/network/sockname"
 	"github.com/blockhouse-san/blockhouse/internal/version"
 )
 

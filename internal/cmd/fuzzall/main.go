@@ -27,7 +27,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"github.com/blockhouse-san/blockhouse/internal/testlist"
+	"github.com/blockhouse-san/blockhouse/internal/testkit/testlist"
 )
 
 func main() {

@@ -7,7 +7,7 @@
 // the time of one daemon, and a test can stand still for seconds behind a CPU-bound test of
 // another package. Unlike setsid(1), this command forwards signals, so Ctrl-C stops the tests.
 //
-// It also removes what the program leaves behind, even if the program does not use internal/testreaper.
+// It also removes what the program leaves behind, even if the program does not use internal/testkit/testreaper.
 // As root, it gives the program a mount namespace of its own.
 //
 // Its last line of output is the CPU time of the program and of all descendants that have exited,
@@ -26,7 +26,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/blockhouse-san/blockhouse/internal/testreaper"
+	"github.com/blockhouse-san/blockhouse/internal/testkit/testreaper"
 )
 
 func main() {

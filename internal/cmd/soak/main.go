@@ -27,7 +27,7 @@ import (
 	"text/tabwriter"
 	"time"
 
-	"github.com/blockhouse-san/blockhouse/internal/testplan"
+	"github.com/blockhouse-san/blockhouse/internal/testkit/testplan"
 )
 
 // qualification holds what the listing and the running of parts share.

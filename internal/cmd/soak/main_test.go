@@ -9,8 +9,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/blockhouse-san/blockhouse/internal/testplan"
-	"github.com/blockhouse-san/blockhouse/internal/testproc"
+	"github.com/blockhouse-san/blockhouse/internal/testkit/testplan"
+	"github.com/blockhouse-san/blockhouse/internal/testkit/testproc"
 )
 
 // project creates a repository with the parts a and b. Each of them notes that it ran, and then runs

@@ -11,7 +11,7 @@ import (
 	"regexp"
 	"slices"
 
-	"github.com/blockhouse-san/blockhouse/internal/testplan"
+	"github.com/blockhouse-san/blockhouse/internal/testkit/testplan"
 )
 
 // narrowing matches the variables with which a developer repeats or shortens a single test, and the

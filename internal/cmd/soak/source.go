@@ -16,7 +16,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/blockhouse-san/blockhouse/internal/testplan"
+	"github.com/blockhouse-san/blockhouse/internal/testkit/testplan"
 )
 
 // These patterns classify the files of the repository, in this order. Every other file is part of the

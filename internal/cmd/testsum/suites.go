@@ -9,7 +9,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/blockhouse-san/blockhouse/internal/testplan"
+	"github.com/blockhouse-san/blockhouse/internal/testkit/testplan"
 )
 
 // loadSuites returns the stages that run the suites whose names match the pattern, up to the given tier.

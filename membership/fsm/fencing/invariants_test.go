@@ -4,8 +4,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/blockhouse-san/blockhouse/internal/invariants"
-	"github.com/blockhouse-san/blockhouse/internal/testinvariants"
+	"github.com/blockhouse-san/blockhouse/internal/assert/invariants"
+	"github.com/blockhouse-san/blockhouse/internal/testkit/testinvariants"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
 )
 

@@ -27,7 +27,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/blockhouse-san/blockhouse/internal/mutation"
+	"github.com/blockhouse-san/blockhouse/internal/assert/mutation"
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 )
 

@@ -3,9 +3,9 @@ package service
 import (
 	"testing"
 
-	"github.com/blockhouse-san/blockhouse/internal/invariants"
-	"github.com/blockhouse-san/blockhouse/internal/nasconf"
-	"github.com/blockhouse-san/blockhouse/internal/testinvariants"
+	"github.com/blockhouse-san/blockhouse/internal/assert/invariants"
+	"github.com/blockhouse-san/blockhouse/internal/nas/nasconf"
+	"github.com/blockhouse-san/blockhouse/internal/testkit/testinvariants"
 )
 
 // threeNodes is a cluster in which incarnation 2 of n1 is active, n2 is evicted and n3 is fenced.

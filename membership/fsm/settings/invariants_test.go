@@ -3,8 +3,8 @@ package settings
 import (
 	"testing"
 
-	"github.com/blockhouse-san/blockhouse/internal/invariants"
-	"github.com/blockhouse-san/blockhouse/internal/testinvariants"
+	"github.com/blockhouse-san/blockhouse/internal/assert/invariants"
+	"github.com/blockhouse-san/blockhouse/internal/testkit/testinvariants"
 )
 
 func validState(*testing.T) (*State, invariants.Checker) {

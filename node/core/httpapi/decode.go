@@ -19,7 +19,7 @@ import (
 	"unicode"
 
 	"github.com/blockhouse-san/blockhouse/api"
-	"github.com/blockhouse-san/blockhouse/internal/listquery"
+	"github.com/blockhouse-san/blockhouse/internal/text/listquery"
 	"github.com/blockhouse-san/blockhouse/membership/pki"
 )
 

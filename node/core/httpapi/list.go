@@ -10,7 +10,7 @@ import (
 	"strings"
 
 	"github.com/blockhouse-san/blockhouse/api"
-	"github.com/blockhouse-san/blockhouse/internal/listquery"
+	"github.com/blockhouse-san/blockhouse/internal/text/listquery"
 )
 
 // Listing is an api.List with any type of items.

@@ -64,7 +64,7 @@ func TestEveryListHasAKey(t *testing.T) {
 			}
 		}
 		if q.Keys(reflect.Append(l.Items, item), []int{0})[0] == "" {
-			t.Errorf("%s has no key: add its type to internal/listquery/kinds.go", route.Pattern())
+			t.Errorf("%s has no key: add its type to internal/text/listquery/kinds.go", route.Pattern())
 		}
 	}
 	if lists < 30 {

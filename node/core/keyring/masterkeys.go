@@ -12,7 +12,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/internal/seal"
-	"github.com/blockhouse-san/blockhouse/internal/volumekey"
+	"github.com/blockhouse-san/blockhouse/internal/volume/volumekey"
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/settings"
@@ -20,7 +20,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/core/voters"
 )
 
-// The master keys seal the key files of encrypted replicas (internal/volumekey). They are a secret
+// The master keys seal the key files of encrypted replicas (internal/volume/volumekey). They are a secret
 // in the cluster state, which a key rotation reseals in one Raft entry. A rotation therefore changes
 // no key file, and cannot leave one behind. A master key is never removed or replaced.
 

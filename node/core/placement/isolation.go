@@ -8,7 +8,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/block/replica"
 	"github.com/blockhouse-san/blockhouse/internal/env"
-	"github.com/blockhouse-san/blockhouse/internal/referee"
+	"github.com/blockhouse-san/blockhouse/internal/volume/referee"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 )
 

@@ -19,8 +19,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/config"
 	"github.com/blockhouse-san/blockhouse/fence/sbd"
 	"github.com/blockhouse-san/blockhouse/fence/watchdog"
-	"github.com/blockhouse-san/blockhouse/internal/durable"
 	"github.com/blockhouse-san/blockhouse/internal/env"
+	"github.com/blockhouse-san/blockhouse/internal/files/durable"
 )
 
 // watchdogSchedule decides whether the watchdog may be petted. It is pure and depends only on the

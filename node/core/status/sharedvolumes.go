@@ -2,7 +2,7 @@ package status
 
 import (
 	"github.com/blockhouse-san/blockhouse/api"
-	"github.com/blockhouse-san/blockhouse/internal/advice"
+	"github.com/blockhouse-san/blockhouse/internal/text/advice"
 )
 
 // sharedAdvice returns the advice for a volume on shared disks, which another node can serve once

@@ -1,3 +1,3 @@
 package supervisor
 
-import _ "github.com/blockhouse-san/blockhouse/internal/testreaper" // the tests start processes
+import _ "github.com/blockhouse-san/blockhouse/internal/testkit/testreaper" // the tests start processes

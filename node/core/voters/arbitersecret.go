@@ -7,7 +7,7 @@ import (
 	"path/filepath"
 
 	"github.com/blockhouse-san/blockhouse/fence/arbiter"
-	"github.com/blockhouse-san/blockhouse/internal/durable"
+	"github.com/blockhouse-san/blockhouse/internal/files/durable"
 	"github.com/blockhouse-san/blockhouse/internal/seal"
 )
 

@@ -13,7 +13,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/fence/arbiter"
 	"github.com/blockhouse-san/blockhouse/fence/race"
-	"github.com/blockhouse-san/blockhouse/internal/durable"
+	"github.com/blockhouse-san/blockhouse/internal/files/durable"
 )
 
 // QuorumState is this node's persistent quorum state: the cluster incarnation and the node's progress

@@ -8,8 +8,8 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/fence/arbiter"
 	"github.com/blockhouse-san/blockhouse/fence/race"
-	"github.com/blockhouse-san/blockhouse/internal/mutation"
-	"github.com/blockhouse-san/blockhouse/internal/testproc"
+	"github.com/blockhouse-san/blockhouse/internal/assert/mutation"
+	"github.com/blockhouse-san/blockhouse/internal/testkit/testproc"
 )
 
 // keepsArbiter reports whether a node of incarnation 5 keeps its arbiter when it rejoins next.

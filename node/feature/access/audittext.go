@@ -11,7 +11,7 @@ import (
 	"strings"
 
 	"github.com/blockhouse-san/blockhouse/api"
-	"github.com/blockhouse-san/blockhouse/internal/redact"
+	"github.com/blockhouse-san/blockhouse/internal/text/redact"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
 )
 

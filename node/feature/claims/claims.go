@@ -18,8 +18,8 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/blockhouse-san/blockhouse/api"
-	"github.com/blockhouse-san/blockhouse/internal/diskclaim"
-	"github.com/blockhouse-san/blockhouse/internal/netconsole"
+	"github.com/blockhouse-san/blockhouse/internal/kernel/netconsole"
+	"github.com/blockhouse-san/blockhouse/internal/shareddisk/diskclaim"
 	"github.com/blockhouse-san/blockhouse/iscsi"
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/lockspace"

@@ -12,7 +12,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/fence/agent"
 	"github.com/blockhouse-san/blockhouse/fence/drive"
 	"github.com/blockhouse-san/blockhouse/fence/plan"
-	"github.com/blockhouse-san/blockhouse/internal/distro"
+	"github.com/blockhouse-san/blockhouse/internal/system/distro"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/fencing"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/service"

@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	"github.com/blockhouse-san/blockhouse/fence/agent"
-	"github.com/blockhouse-san/blockhouse/internal/redact"
+	"github.com/blockhouse-san/blockhouse/internal/text/redact"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/fencing"
 )
 

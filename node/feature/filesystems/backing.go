@@ -4,7 +4,7 @@ import (
 	"slices"
 
 	"github.com/blockhouse-san/blockhouse/hostdisk"
-	"github.com/blockhouse-san/blockhouse/internal/mountdir"
+	"github.com/blockhouse-san/blockhouse/internal/mount/mountdir"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/sharedlv"
 )

@@ -15,11 +15,11 @@ import (
 	"github.com/blockhouse-san/blockhouse/gfs/mkfs"
 	"github.com/blockhouse-san/blockhouse/gfs/ondisk"
 	"github.com/blockhouse-san/blockhouse/hostdisk"
-	"github.com/blockhouse-san/blockhouse/internal/advice"
-	"github.com/blockhouse-san/blockhouse/internal/gfs2extend"
-	"github.com/blockhouse-san/blockhouse/internal/mountdir"
-	"github.com/blockhouse-san/blockhouse/internal/run"
-	"github.com/blockhouse-san/blockhouse/internal/systemd"
+	"github.com/blockhouse-san/blockhouse/internal/mount/mountdir"
+	"github.com/blockhouse-san/blockhouse/internal/shareddisk/gfs2extend"
+	"github.com/blockhouse-san/blockhouse/internal/system/run"
+	"github.com/blockhouse-san/blockhouse/internal/system/systemd"
+	"github.com/blockhouse-san/blockhouse/internal/text/advice"
 	"github.com/blockhouse-san/blockhouse/node/sharedlv"
 )
 

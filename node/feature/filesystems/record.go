@@ -8,7 +8,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/gfs/mkfs"
-	"github.com/blockhouse-san/blockhouse/internal/fsrecord"
+	"github.com/blockhouse-san/blockhouse/internal/shareddisk/fsrecord"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/lockspace"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"

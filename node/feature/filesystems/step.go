@@ -13,8 +13,8 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/hostdisk"
-	"github.com/blockhouse-san/blockhouse/internal/run"
-	"github.com/blockhouse-san/blockhouse/internal/systemd"
+	"github.com/blockhouse-san/blockhouse/internal/system/run"
+	"github.com/blockhouse-san/blockhouse/internal/system/systemd"
 	"github.com/blockhouse-san/blockhouse/node/sharedlv"
 )
 

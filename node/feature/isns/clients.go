@@ -12,8 +12,8 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/blockhouse-san/blockhouse/internal/connlimit"
 	"github.com/blockhouse-san/blockhouse/internal/env"
+	"github.com/blockhouse-san/blockhouse/internal/network/connlimit"
 	"github.com/blockhouse-san/blockhouse/isns"
 	"github.com/blockhouse-san/blockhouse/isns/wire"
 	"github.com/blockhouse-san/blockhouse/node/core/lease"

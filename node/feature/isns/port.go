@@ -12,7 +12,7 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/blockhouse-san/blockhouse/internal/freebind"
+	"github.com/blockhouse-san/blockhouse/internal/network/freebind"
 	"github.com/blockhouse-san/blockhouse/isns"
 	"github.com/blockhouse-san/blockhouse/isns/wire"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"

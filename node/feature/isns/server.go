@@ -26,8 +26,8 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
-	"github.com/blockhouse-san/blockhouse/internal/connlimit"
 	"github.com/blockhouse-san/blockhouse/internal/env"
+	"github.com/blockhouse-san/blockhouse/internal/network/connlimit"
 	"github.com/blockhouse-san/blockhouse/isns"
 	"github.com/blockhouse-san/blockhouse/isns/wire"
 	"github.com/blockhouse-san/blockhouse/membership/fsm"

@@ -17,7 +17,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/dlm/kctl"
 	"github.com/blockhouse-san/blockhouse/internal/clusterformat"
-	"github.com/blockhouse-san/blockhouse/internal/freebind"
+	"github.com/blockhouse-san/blockhouse/internal/network/freebind"
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
 	"github.com/blockhouse-san/blockhouse/node/core/addrbook"

@@ -1,6 +1,6 @@
 package lockspaces
 
-import "github.com/blockhouse-san/blockhouse/internal/fstab"
+import "github.com/blockhouse-san/blockhouse/internal/mount/fstab"
 
 // requiresDaemon is the option that the manual of release 0.4.0 advised. It makes systemd stop the mount and its
 // applications whenever clusterd restarts.

@@ -13,9 +13,9 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/blockhouse-san/blockhouse/dlm/dlmc"
-	"github.com/blockhouse-san/blockhouse/internal/mounttable"
-	"github.com/blockhouse-san/blockhouse/internal/run"
-	"github.com/blockhouse-san/blockhouse/internal/systemd"
+	"github.com/blockhouse-san/blockhouse/internal/mount/mounttable"
+	"github.com/blockhouse-san/blockhouse/internal/system/run"
+	"github.com/blockhouse-san/blockhouse/internal/system/systemd"
 	"github.com/blockhouse-san/blockhouse/node/kernelstate"
 )
 

@@ -8,7 +8,7 @@ import (
 	"unicode/utf16"
 
 	"github.com/blockhouse-san/blockhouse/api"
-	"github.com/blockhouse-san/blockhouse/internal/advice"
+	"github.com/blockhouse-san/blockhouse/internal/text/advice"
 )
 
 // The size limits of the formats.

@@ -10,8 +10,8 @@ import (
 	"unicode/utf8"
 
 	"github.com/blockhouse-san/blockhouse/api"
-	"github.com/blockhouse-san/blockhouse/internal/testproc"
-	"github.com/blockhouse-san/blockhouse/internal/testreceiver"
+	"github.com/blockhouse-san/blockhouse/internal/testkit/testproc"
+	"github.com/blockhouse-san/blockhouse/internal/testkit/testreceiver"
 )
 
 // displayed returns the text that a service shows for a request. It fails the test if the service would refuse the

@@ -19,8 +19,8 @@ import (
 	"strings"
 
 	"github.com/blockhouse-san/blockhouse/api"
-	"github.com/blockhouse-san/blockhouse/internal/printable"
-	"github.com/blockhouse-san/blockhouse/internal/redact"
+	"github.com/blockhouse-san/blockhouse/internal/text/printable"
+	"github.com/blockhouse-san/blockhouse/internal/text/redact"
 )
 
 const (

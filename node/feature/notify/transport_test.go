@@ -18,7 +18,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/internal/env"
-	"github.com/blockhouse-san/blockhouse/internal/testreceiver"
+	"github.com/blockhouse-san/blockhouse/internal/testkit/testreceiver"
 )
 
 const secret = "s3cr3t"

@@ -7,10 +7,10 @@ import (
 	"slices"
 
 	"github.com/blockhouse-san/blockhouse/api"
-	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/internal/clusterformat"
+	"github.com/blockhouse-san/blockhouse/internal/text/advice"
 	corejob "github.com/blockhouse-san/blockhouse/node/core/job"
-	"github.com/blockhouse-san/blockhouse/node/feature/backup"
+	"github.com/blockhouse-san/blockhouse/node/feature/clustersave"
 )
 
 // savedClusterItem names the result of a run whose save has failed. No volume can have this name.
@@ -20,7 +20,7 @@ const savedClusterItem = "saved cluster"
 // follows the backups, so it describes every volume of the run, and its failure does not affect them.
 type savingBackupJob struct {
 	*backupJob
-	cluster *backup.Backups
+	cluster *clustersave.Backups
 }
 
 func (j savingBackupJob) prepare(ctx context.Context, q api.ScheduleJob) (any, string, error) {

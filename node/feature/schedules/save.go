@@ -36,7 +36,7 @@ const (
 type saveJob struct {
 	localnode.Base
 	encode func(passphrase string) (api.Saved, error)
-	// saving is backup.Backups.Saving.
+	// saving is clustersave.Backups.Saving.
 	saving func(ctx context.Context, save func() bool)
 	// busy has a key for each schedule for which this node is accessing its disk.
 	busy sync.Map

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/blockhouse-san/blockhouse/node/core/backup"
+	"github.com/blockhouse-san/blockhouse/node/core/savefile"
 )
 
 func TestOnlyOwnFilesAreDeleted(t *testing.T) {
@@ -68,8 +68,8 @@ func TestWithinFollowsLinks(t *testing.T) {
 	if err := errors.Join(os.Mkdir(data+"/saves", 0o700), os.Symlink(data+"/saves", link)); err != nil {
 		t.Fatal(err)
 	}
-	if !backup.Within(link, data) || !backup.Within(data, data) || backup.Within(other, data) {
-		t.Errorf("link: %v, itself: %v, other: %v", backup.Within(link, data), backup.Within(data, data), backup.Within(other, data))
+	if !savefile.Within(link, data) || !savefile.Within(data, data) || savefile.Within(other, data) {
+		t.Errorf("link: %v, itself: %v, other: %v", savefile.Within(link, data), savefile.Within(data, data), savefile.Within(other, data))
 	}
 }
 

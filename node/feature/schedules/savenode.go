@@ -11,10 +11,10 @@ import (
 	"path/filepath"
 
 	"github.com/blockhouse-san/blockhouse/api"
-	"github.com/blockhouse-san/blockhouse/internal/durable"
-	"github.com/blockhouse-san/blockhouse/internal/textfile"
-	"github.com/blockhouse-san/blockhouse/node/core/backup"
+	"github.com/blockhouse-san/blockhouse/internal/files/durable"
+	"github.com/blockhouse-san/blockhouse/internal/files/textfile"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
+	"github.com/blockhouse-san/blockhouse/node/core/savefile"
 )
 
 // This file has a node's part of a scheduled save.
@@ -141,8 +141,8 @@ func (j *saveJob) readPassphrase(path string) (string, error) {
 	if err != nil {
 		return "", refuse("cannot be read: " + err.Error())
 	}
-	if b, err = textfile.Line(b); err != nil || len(b) < backup.MinPassphrase {
-		return "", refuse(fmt.Sprintf("must contain one line of at least %d bytes", backup.MinPassphrase))
+	if b, err = textfile.Line(b); err != nil || len(b) < savefile.MinPassphrase {
+		return "", refuse(fmt.Sprintf("must contain one line of at least %d bytes", savefile.MinPassphrase))
 	}
 	return string(b), nil
 }
@@ -154,12 +154,12 @@ func (j *saveJob) check(p *api.SaveJob) error {
 		return api.Errorf(api.CodeRefused, "set its mode to 600 on "+node,
 			"other users have access to the passphrase file %s", p.PassphraseFile)
 	}
-	if backup.Within(p.PassphraseFile, p.Directory) {
+	if savefile.Within(p.PassphraseFile, p.Directory) {
 		return api.Errorf(api.CodeRefused, "move the passphrase file to another directory",
 			"the passphrase file is in the directory of the saves, so any copy of that directory would expose the cluster's keys")
 	}
 	for _, own := range []string{j.Config.DataDir, j.Config.RunDir} {
-		if backup.Within(p.Directory, own) {
+		if savefile.Within(p.Directory, own) {
 			return api.Errorf(api.CodeRefused, "choose another directory",
 				"%s is inside %s, so the saves would be lost together with the node's state", p.Directory, own)
 		}

@@ -20,7 +20,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/core/status"
 	"github.com/blockhouse-san/blockhouse/node/erasure"
 	"github.com/blockhouse-san/blockhouse/node/feature"
-	"github.com/blockhouse-san/blockhouse/node/feature/backup"
+	"github.com/blockhouse-san/blockhouse/node/feature/clustersave"
 	"github.com/blockhouse-san/blockhouse/node/feature/services"
 	"github.com/blockhouse-san/blockhouse/node/feature/verification"
 	"github.com/blockhouse-san/blockhouse/node/feature/volumebackup"
@@ -62,7 +62,7 @@ func newScheduler(base localnode.Base, jobs map[string]job) *scheduler {
 }
 
 // New returns the feature of the control process that manages and runs schedules.
-func New(deps feature.Deps, verifier *verification.Verifier, backups *backup.Backups, volumeBackups *volumebackup.Backups,
+func New(deps feature.Deps, verifier *verification.Verifier, backups *clustersave.Backups, volumeBackups *volumebackup.Backups,
 	haServices services.Definer) feature.Feature {
 	ofServices := serviceSnapshots{&deps, haServices.Snapshot, haServices.Volumes}
 	saves := &saveJob{Base: deps.Base, encode: backups.Encode, saving: backups.Saving}

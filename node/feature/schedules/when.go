@@ -13,7 +13,7 @@ import (
 
 	cron "github.com/netresearch/go-cron"
 
-	"github.com/blockhouse-san/blockhouse/internal/quantity"
+	"github.com/blockhouse-san/blockhouse/internal/text/quantity"
 )
 
 const (

@@ -9,10 +9,10 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
-	"github.com/blockhouse-san/blockhouse/internal/distro"
-	"github.com/blockhouse-san/blockhouse/internal/floatingip"
-	"github.com/blockhouse-san/blockhouse/internal/nasconf"
-	"github.com/blockhouse-san/blockhouse/internal/nashost"
+	"github.com/blockhouse-san/blockhouse/internal/nas/nasconf"
+	"github.com/blockhouse-san/blockhouse/internal/nas/nashost"
+	"github.com/blockhouse-san/blockhouse/internal/network/floatingip"
+	"github.com/blockhouse-san/blockhouse/internal/system/distro"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
 	"github.com/blockhouse-san/blockhouse/node/core/localnode"
 )

@@ -12,8 +12,8 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
-	"github.com/blockhouse-san/blockhouse/internal/fsrecord"
 	"github.com/blockhouse-san/blockhouse/internal/seal"
+	"github.com/blockhouse-san/blockhouse/internal/shareddisk/fsrecord"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/access"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/fencing"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"

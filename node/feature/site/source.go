@@ -9,10 +9,10 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
-	"github.com/blockhouse-san/blockhouse/internal/advice"
+	"github.com/blockhouse-san/blockhouse/internal/text/advice"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
 	corejob "github.com/blockhouse-san/blockhouse/node/core/job"
-	"github.com/blockhouse-san/blockhouse/node/feature/backup"
+	"github.com/blockhouse-san/blockhouse/node/feature/clustersave"
 	"github.com/blockhouse-san/blockhouse/node/feature/volumebackup/repo"
 )
 
@@ -51,7 +51,7 @@ func (r *recoverer) plan(ctx context.Context, q api.SiteRecover) (record, map[st
 
 // source is what a plan needs from repositories.
 type source struct {
-	saved    *backup.Configuration
+	saved    *clustersave.Configuration
 	savedIn  string
 	lastSave uint64
 	warnings []string
@@ -170,7 +170,7 @@ func (r *recoverer) refuseOutdated(ctx context.Context) error {
 }
 
 // earlierSave is like newestSave for the repository whose configuration an earlier run has used.
-func (r *recoverer) earlierSave(ctx context.Context, earlier *record) (*backup.Configuration, []string, error) {
+func (r *recoverer) earlierSave(ctx context.Context, earlier *record) (*clustersave.Configuration, []string, error) {
 	saves, err := r.backups.ListSaves(ctx, earlier.SavedIn)
 	if err == nil {
 		saves, err = selectCluster(saves, api.SiteRecover{Repository: earlier.SavedIn}, earlier.ClusterUUID)
@@ -215,7 +215,7 @@ func selectCluster(saves []repo.Save, q api.SiteRecover, earlier string) ([]repo
 // newestSave returns the newest of a cluster's saves that can be read, and a warning for each newer one. A
 // temporary error does not select an older save.
 func (r *recoverer) newestSave(ctx context.Context, repository string,
-	saves []repo.Save) (saved *backup.Configuration, warnings []string, err error) {
+	saves []repo.Save) (saved *clustersave.Configuration, warnings []string, err error) {
 	for _, s := range slices.Backward(saves) {
 		saved, err = r.backups.FetchSave(ctx, repository, s.ID)
 		if !corejob.IsRefusal(err) {

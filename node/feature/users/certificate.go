@@ -27,7 +27,7 @@ import (
 	"golang.org/x/sync/singleflight"
 
 	"github.com/blockhouse-san/blockhouse/api"
-	"github.com/blockhouse-san/blockhouse/internal/durable"
+	"github.com/blockhouse-san/blockhouse/internal/files/durable"
 )
 
 // The files in data_dir/web.

@@ -8,7 +8,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/internal/seal"
-	"github.com/blockhouse-san/blockhouse/internal/volumekey"
+	"github.com/blockhouse-san/blockhouse/internal/volume/volumekey"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
 )
 

@@ -11,13 +11,13 @@ import (
 	"sync"
 
 	"github.com/blockhouse-san/blockhouse/api"
-	"github.com/blockhouse-san/blockhouse/internal/objectstore"
+	"github.com/blockhouse-san/blockhouse/internal/volume/objectstore"
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/settings"
-	"github.com/blockhouse-san/blockhouse/node/core/backup"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
 	corejob "github.com/blockhouse-san/blockhouse/node/core/job"
+	"github.com/blockhouse-san/blockhouse/node/core/savefile"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
 	"github.com/blockhouse-san/blockhouse/node/feature/volumebackup/repo"
 )
@@ -128,8 +128,8 @@ func (b *Backups) newRepository(q api.RepositoryAdd) (*repository, error) {
 		return nil, fmt.Errorf("invalid name %.80q: must be 1 to 64 letters, digits, '-', '_' and '.', "+
 			"start with a letter or digit, and not end with '-'", q.Name)
 	}
-	if q.Passphrase != "" && len(q.Passphrase) < backup.MinPassphrase {
-		return nil, fmt.Errorf("the passphrase is too short: it must have at least %d bytes", backup.MinPassphrase)
+	if q.Passphrase != "" && len(q.Passphrase) < savefile.MinPassphrase {
+		return nil, fmt.Errorf("the passphrase is too short: it must have at least %d bytes", savefile.MinPassphrase)
 	}
 	for _, node := range r.Nodes {
 		if rec, known := b.Record(node); !known || !rec.Roles.Storage {
@@ -137,7 +137,7 @@ func (b *Backups) newRepository(q api.RepositoryAdd) (*repository, error) {
 		}
 	}
 	for _, own := range []string{b.Config.DataDir, b.Config.RunDir, b.Config.VolumeDir()} {
-		if filepath.IsAbs(q.Location) && backup.Within(q.Location, own) {
+		if filepath.IsAbs(q.Location) && savefile.Within(q.Location, own) {
 			return nil, fmt.Errorf("the directory is inside %s, so the backups would be lost together with the node's state", own)
 		}
 	}

@@ -4,7 +4,7 @@ import (
 	"testing"
 
 	"github.com/blockhouse-san/blockhouse/api"
-	"github.com/blockhouse-san/blockhouse/internal/objectstore"
+	"github.com/blockhouse-san/blockhouse/internal/volume/objectstore"
 )
 
 func TestAnEditKeepsKeysOnlyForTheirServer(t *testing.T) {

@@ -9,11 +9,11 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/blockhouse-san/blockhouse/api"
-	"github.com/blockhouse-san/blockhouse/internal/advice"
+	"github.com/blockhouse-san/blockhouse/internal/text/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	corejob "github.com/blockhouse-san/blockhouse/node/core/job"
 	"github.com/blockhouse-san/blockhouse/node/core/leader"
-	"github.com/blockhouse-san/blockhouse/node/feature/backup"
+	"github.com/blockhouse-san/blockhouse/node/feature/clustersave"
 	"github.com/blockhouse-san/blockhouse/node/feature/volumebackup/repo"
 )
 
@@ -75,7 +75,7 @@ func (b *Backups) ListSaves(ctx context.Context, repository string) ([]repo.Save
 
 // FetchSave reads and decodes one of the results of ListSaves. It works only on the leader. The result
 // has the secrets of the saved cluster, so no response may contain it.
-func (b *Backups) FetchSave(ctx context.Context, repository, id string) (*backup.Configuration, error) {
+func (b *Backups) FetchSave(ctx context.Context, repository, id string) (*clustersave.Configuration, error) {
 	r, err := b.unseal(ctx, repository)
 	if err != nil {
 		return nil, err
@@ -84,7 +84,7 @@ func (b *Backups) FetchSave(ctx context.Context, repository, id string) (*backup
 	if err != nil {
 		return nil, err
 	}
-	return backup.DecodeConfiguration(result.File, repo.SavePassphrase(r.secrets.Access.Key), "choose an older saved cluster")
+	return clustersave.DecodeConfiguration(result.File, repo.SavePassphrase(r.secrets.Access.Key), "choose an older saved cluster")
 }
 
 // WhyNoSaves returns why scheduled backups to a repository do not store the saved cluster, or "".
@@ -108,7 +108,7 @@ func (r *repository) adviseSaves() api.Problem {
 
 // StoreSave stores the saved cluster of a schedule's run in a repository, and then removes the saves that
 // the schedule no longer needs. Only a failure of the first part is an error. It works only on the leader.
-func (b *Backups) StoreSave(ctx context.Context, from *backup.Backups, repository, schedule, run string) error {
+func (b *Backups) StoreSave(ctx context.Context, from *clustersave.Backups, repository, schedule, run string) error {
 	began := b.Clock.Now()
 	for attempt := 1; ; attempt++ {
 		err := b.storeSave(ctx, from, repository, repo.Save{Schedule: schedule, Run: run})
@@ -121,7 +121,7 @@ func (b *Backups) StoreSave(ctx context.Context, from *backup.Backups, repositor
 	}
 }
 
-func (b *Backups) storeSave(ctx context.Context, from *backup.Backups, repository string, s repo.Save) error {
+func (b *Backups) storeSave(ctx context.Context, from *clustersave.Backups, repository string, s repo.Save) error {
 	r, err := b.unseal(ctx, repository)
 	if err != nil {
 		return err

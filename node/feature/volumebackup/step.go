@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/block"
-	"github.com/blockhouse-san/blockhouse/internal/objectstore"
-	"github.com/blockhouse-san/blockhouse/internal/sched"
+	"github.com/blockhouse-san/blockhouse/internal/system/sched"
+	"github.com/blockhouse-san/blockhouse/internal/volume/objectstore"
 	"github.com/blockhouse-san/blockhouse/node/feature/volumebackup/repo"
 	"github.com/blockhouse-san/blockhouse/node/ipc/snapdata"
 )
@@ -58,7 +58,7 @@ type step struct {
 	// The following three fields need clusterformat.KeyedRecords. They are the arguments of the methods Recent,
 	// Related and Survey of repo.Repository.
 	Select  *repo.Selection `json:"select,omitempty"`
-	Related *repo.Relation        `json:"related,omitempty"`
+	Related *repo.Relation  `json:"related,omitempty"`
 	Last    string          `json:"last,omitempty"`
 
 	markers

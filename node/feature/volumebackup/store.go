@@ -13,8 +13,8 @@ import (
 
 	"github.com/google/uuid"
 
+	"github.com/blockhouse-san/blockhouse/internal/assert/invariants"
 	"github.com/blockhouse-san/blockhouse/internal/clusterformat"
-	"github.com/blockhouse-san/blockhouse/internal/invariants"
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/settings"

@@ -14,7 +14,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/config"
 	"github.com/blockhouse-san/blockhouse/dlm/dlmc"
 	"github.com/blockhouse-san/blockhouse/internal/env"
-	"github.com/blockhouse-san/blockhouse/internal/systemd"
+	"github.com/blockhouse-san/blockhouse/internal/system/systemd"
 	"github.com/blockhouse-san/blockhouse/node/kernelstate"
 	"github.com/blockhouse-san/blockhouse/node/sharedlv"
 )

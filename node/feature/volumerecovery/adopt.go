@@ -15,21 +15,21 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/block/replica"
-	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/internal/clusterformat"
+	"github.com/blockhouse-san/blockhouse/internal/text/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
-	"github.com/blockhouse-san/blockhouse/node/core/backup"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
+	"github.com/blockhouse-san/blockhouse/node/core/savefile"
 	"github.com/blockhouse-san/blockhouse/node/feature/volumes"
 	"github.com/blockhouse-san/blockhouse/node/recovery"
 )
 
 // allStrays returns the stray replicas of every active storage node, by node, and the nodes that
 // did not respond.
-func (m *Recovery) allStrays(ctx context.Context) (out map[string]map[string]backup.Stray, silent []string) {
+func (m *Recovery) allStrays(ctx context.Context) (out map[string]map[string]savefile.Stray, silent []string) {
 	ctx, cancel := context.WithTimeout(ctx, 2*m.Config.Times().TTL)
 	defer cancel()
-	out = map[string]map[string]backup.Stray{}
+	out = map[string]map[string]savefile.Stray{}
 	var mu sync.Mutex
 	var wg sync.WaitGroup
 	for _, p := range m.stores.StoragePeers() {
@@ -53,7 +53,7 @@ func (m *Recovery) allStrays(ctx context.Context) (out map[string]map[string]bac
 // Lost is a volume whose record was lost, together with its newest replica.
 type Lost struct {
 	api.LostVolume
-	Newest backup.Stray
+	Newest savefile.Stray
 	// Seen holds the metadata of the readable replicas, by node.
 	Seen map[string]recovery.Metadata
 	// rival is the result of identityRival. Only findLost sets it.
@@ -62,7 +62,7 @@ type Lost struct {
 
 // lostVolumes returns the volumes that have files on some node but no record in the cluster state,
 // sorted by name.
-func lostVolumes(found map[string]map[string]backup.Stray) (out []Lost) {
+func lostVolumes(found map[string]map[string]savefile.Stray) (out []Lost) {
 	by := map[string]*Lost{}
 	for _, node := range slices.Sorted(maps.Keys(found)) {
 		for id, s := range found[node] {
@@ -251,7 +251,7 @@ func identityRival(s *storage.State, l *Lost, others []Lost) string {
 	return ""
 }
 
-func labelRevision(s backup.Stray) uint64 {
+func labelRevision(s savefile.Stray) uint64 {
 	if s.Label.State == nil {
 		return 0
 	}

@@ -5,7 +5,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
-	"github.com/blockhouse-san/blockhouse/node/core/backup"
+	"github.com/blockhouse-san/blockhouse/node/core/savefile"
 )
 
 // The original was offline during its restore in place, so both labels have the same WWID.
@@ -13,7 +13,7 @@ func TestOnlyTheNewerLabelKeepsAnIdentity(t *testing.T) {
 	t.Parallel()
 	lost := func(id string, identity storage.Identity, revision uint64) Lost {
 		return Lost{LostVolume: api.LostVolume{UUID: id},
-			Newest: backup.Stray{Label: storage.Label{Identity: identity, State: &storage.LabelState{Revision: revision}}}}
+			Newest: savefile.Stray{Label: storage.Label{Identity: identity, State: &storage.LabelState{Revision: revision}}}}
 	}
 	taken := storage.Identity{NAA: "6a", UUID: "old"}
 	old, restored, unlabeled := lost("old", storage.Identity{NAA: "6a"}, 5), lost("new", taken, 9), lost("old", storage.Identity{}, 0)

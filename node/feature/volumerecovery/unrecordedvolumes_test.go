@@ -4,7 +4,7 @@ import (
 	"testing"
 
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
-	"github.com/blockhouse-san/blockhouse/node/core/backup"
+	"github.com/blockhouse-san/blockhouse/node/core/savefile"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
 	"github.com/blockhouse-san/blockhouse/node/recovery"
 )
@@ -12,7 +12,7 @@ import (
 func TestUndoneRestoreInPlaceIsReported(t *testing.T) {
 	p := status.View{Storage: &storage.State{Volumes: map[string]*storage.Volume{"original": {Name: "db"}}}}
 	var r Recovery
-	r.unrecorded.Store(new(lostVolumes(map[string]map[string]backup.Stray{"n1": {
+	r.unrecorded.Store(new(lostVolumes(map[string]map[string]savefile.Stray{"n1": {
 		"restored": {Label: storage.Label{Identity: storage.Identity{UUID: "original"}}}, "unrelated": {Metadata: recovery.Metadata{Error: "unreadable"}}}})))
 	if got := r.unrecordedProblems(p); len(got) != 1 || got[0].Command != "clusteradm volume recover db --from restored --as NAME" {
 		t.Errorf("got %+v", got)

@@ -8,8 +8,8 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/internal/env"
-	"github.com/blockhouse-san/blockhouse/node/core/backup"
 	"github.com/blockhouse-san/blockhouse/node/core/localnode"
+	"github.com/blockhouse-san/blockhouse/node/core/savefile"
 	"github.com/blockhouse-san/blockhouse/node/recovery"
 )
 
@@ -48,7 +48,7 @@ func (t *tidyNodes) add(node string, now tidyNode) {
 }
 
 // Strays returns the replicas of unrecorded volumes on the nodes that respond quickly, by node and UUID.
-func (m *Stores) Strays(ctx context.Context) map[string]map[string]backup.Stray {
+func (m *Stores) Strays(ctx context.Context) map[string]map[string]savefile.Stray {
 	ctx, cancel := context.WithTimeout(ctx, strayTimeout)
 	defer cancel()
 	current := map[string]tidyNode{}
@@ -57,7 +57,7 @@ func (m *Stores) Strays(ctx context.Context) map[string]map[string]backup.Stray 
 		current[p.Name] = tidyNode{m.Life(), member.Incarnation, m.Clock.Now()}
 		return m.tidy.has(p.Name, current[p.Name])
 	})
-	found := localnode.AskAll(ask, func(p localnode.Peer) (map[string]backup.Stray, error) { return m.StraysOn(ctx, p) })
+	found := localnode.AskAll(ask, func(p localnode.Peer) (map[string]savefile.Stray, error) { return m.StraysOn(ctx, p) })
 	for node, strays := range found {
 		if len(strays) == 0 {
 			m.tidy.add(node, current[node])

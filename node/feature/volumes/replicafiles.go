@@ -12,9 +12,9 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/clusterformat"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
-	"github.com/blockhouse-san/blockhouse/node/core/backup"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
 	"github.com/blockhouse-san/blockhouse/node/core/localnode"
+	"github.com/blockhouse-san/blockhouse/node/core/savefile"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
 	"github.com/blockhouse-san/blockhouse/node/recovery"
 )
@@ -34,10 +34,10 @@ func (m *Stores) StoragePeers() (out []localnode.Peer) {
 	return out
 }
 
-// ReplicasOn returns the result of backup.ReadReplicas on one node, which may be this one.
+// ReplicasOn returns the result of savefile.ReadReplicas on one node, which may be this one.
 func (m *Stores) ReplicasOn(ctx context.Context, node string, own map[string]bool) (map[string]recovery.Metadata, error) {
 	if node == m.Self().Node {
-		return backup.ReadReplicas(m.Config.VolumeDir(), m.Boot, own), nil
+		return savefile.ReadReplicas(m.Config.VolumeDir(), m.Boot, own), nil
 	}
 	p, err := m.Peer(node)
 	if err != nil {
@@ -50,14 +50,14 @@ func (m *Stores) ReplicasOn(ctx context.Context, node string, own map[string]boo
 // known volume.
 const PathStrays = "/v1/cluster/strays"
 
-var routeStrays = httpapi.NodeRoute[api.None, map[string]backup.Stray]("GET", PathStrays, api.ForMembers)
+var routeStrays = httpapi.NodeRoute[api.None, map[string]savefile.Stray]("GET", PathStrays, api.ForMembers)
 
 var routeReplicaMetadata = httpapi.NodeRoute[map[string]bool, map[string]recovery.Metadata]("POST", PathReplicaMetadata, api.ForMembers)
 
 // replicaFileRoutes registers the routes on which a node describes the files of its replicas.
 func (m *Stores) replicaFileRoutes(mux *httpapi.Router) {
 	httpapi.Direct(mux, routeReplicaMetadata, m.replicaMetadata)
-	httpapi.Direct(mux, routeStrays, func(context.Context, api.Principal, api.None) (map[string]backup.Stray, error) {
+	httpapi.Direct(mux, routeStrays, func(context.Context, api.Principal, api.None) (map[string]savefile.Stray, error) {
 		all, err := m.strays()
 		for id, s := range all {
 			s.Metadata = m.inActiveFormat(s.Metadata)
@@ -75,7 +75,7 @@ func (m *Stores) replicaMetadata(_ context.Context, _ api.Principal, q map[strin
 			return nil, api.Errorf(api.CodeUsage, "", "invalid volume ID %q: must be a UUID", id)
 		}
 	}
-	all := backup.ReadReplicas(m.Config.VolumeDir(), m.Boot, q)
+	all := savefile.ReadReplicas(m.Config.VolumeDir(), m.Boot, q)
 	for id, c := range all {
 		all[id] = m.inActiveFormat(c)
 	}
@@ -91,14 +91,14 @@ func (m *Stores) inActiveFormat(c recovery.Metadata) recovery.Metadata {
 }
 
 // strays returns the replicas on this node's disk that the cluster state has no record of.
-func (m *Stores) strays() (map[string]backup.Stray, error) {
+func (m *Stores) strays() (map[string]savefile.Stray, error) {
 	// The directory underneath an unmounted disk says nothing about the node's replicas.
 	if err := m.checkMounted(); err != nil {
 		return nil, err
 	}
 	// A volume can be created while the directory is read, and the tombstone of another one can end.
 	before := m.Storage()
-	return backup.Strays(m.Config.VolumeDir(), m.Boot, func(id string) bool {
+	return savefile.Strays(m.Config.VolumeDir(), m.Boot, func(id string) bool {
 		return slices.ContainsFunc([]*storage.State{before, m.Storage()}, func(st *storage.State) bool {
 			return st.Volumes[id] != nil || st.Deleted[id] != nil || st.Gone[id] != nil
 		})
@@ -106,7 +106,7 @@ func (m *Stores) strays() (map[string]backup.Stray, error) {
 }
 
 // StraysOn returns the stray replicas of one node.
-func (m *Stores) StraysOn(ctx context.Context, p localnode.Peer) (map[string]backup.Stray, error) {
+func (m *Stores) StraysOn(ctx context.Context, p localnode.Peer) (map[string]savefile.Stray, error) {
 	if p.Name == m.Self().Node {
 		return m.strays()
 	}

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
-	"github.com/blockhouse-san/blockhouse/internal/listquery"
+	"github.com/blockhouse-san/blockhouse/internal/text/listquery"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
 )
 

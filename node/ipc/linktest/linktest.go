@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
-	"github.com/blockhouse-san/blockhouse/internal/gauge"
+	"github.com/blockhouse-san/blockhouse/internal/volume/gauge"
 )
 
 // ALPN names the protocol.

@@ -15,9 +15,9 @@ import (
 	"github.com/blockhouse-san/blockhouse/dlm/control"
 	"github.com/blockhouse-san/blockhouse/dlm/dlmc"
 	"github.com/blockhouse-san/blockhouse/dlm/kctl"
-	"github.com/blockhouse-san/blockhouse/internal/durable"
-	"github.com/blockhouse-san/blockhouse/internal/run"
-	"github.com/blockhouse-san/blockhouse/internal/sockname"
+	"github.com/blockhouse-san/blockhouse/internal/files/durable"
+	"github.com/blockhouse-san/blockhouse/internal/network/sockname"
+	"github.com/blockhouse-san/blockhouse/internal/system/run"
 	"github.com/blockhouse-san/blockhouse/node/ipc"
 )
 

@@ -13,8 +13,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/blockhouse-san/blockhouse/internal/nasacl"
-	"github.com/blockhouse-san/blockhouse/internal/nasconf"
+	"github.com/blockhouse-san/blockhouse/internal/nas/nasacl"
+	"github.com/blockhouse-san/blockhouse/internal/nas/nasconf"
 )
 
 // This file keeps the grants of each share in effect for all of its files.

@@ -10,7 +10,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/blockhouse-san/blockhouse/internal/nasacl"
+	"github.com/blockhouse-san/blockhouse/internal/nas/nasacl"
 )
 
 // This file lists and opens files by their inode numbers. No path is involved, so a client can neither

@@ -8,8 +8,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/blockhouse-san/blockhouse/internal/advice"
-	"github.com/blockhouse-san/blockhouse/internal/nasconf"
+	"github.com/blockhouse-san/blockhouse/internal/nas/nasconf"
+	"github.com/blockhouse-san/blockhouse/internal/text/advice"
 )
 
 // noticesOf returns how the real access to a share differs from its settings.

@@ -11,11 +11,11 @@ import (
 	"reflect"
 	"slices"
 
-	"github.com/blockhouse-san/blockhouse/internal/advice"
-	"github.com/blockhouse-san/blockhouse/internal/durable"
-	"github.com/blockhouse-san/blockhouse/internal/nasacl"
-	"github.com/blockhouse-san/blockhouse/internal/nasconf"
-	"github.com/blockhouse-san/blockhouse/internal/nashost"
+	"github.com/blockhouse-san/blockhouse/internal/files/durable"
+	"github.com/blockhouse-san/blockhouse/internal/nas/nasacl"
+	"github.com/blockhouse-san/blockhouse/internal/nas/nasconf"
+	"github.com/blockhouse-san/blockhouse/internal/nas/nashost"
+	"github.com/blockhouse-san/blockhouse/internal/text/advice"
 )
 
 // This file keeps a share from serving the files of an earlier share with its name.

@@ -10,8 +10,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/blockhouse-san/blockhouse/internal/nasconf"
-	"github.com/blockhouse-san/blockhouse/internal/nashost"
+	"github.com/blockhouse-san/blockhouse/internal/nas/nasconf"
+	"github.com/blockhouse-san/blockhouse/internal/nas/nashost"
 )
 
 // samba is what the server knows about its smbd.

@@ -11,7 +11,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/blockhouse-san/blockhouse/internal/nasacl"
+	"github.com/blockhouse-san/blockhouse/internal/nas/nasacl"
 )
 
 // Samba stores a Windows ACL together with a hash of the file's owner, mode and POSIX ACLs. If those

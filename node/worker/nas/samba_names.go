@@ -7,7 +7,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/blockhouse-san/blockhouse/internal/nasconf"
+	"github.com/blockhouse-san/blockhouse/internal/nas/nasconf"
 )
 
 // namesAttribute records on a share's directory how the share stores the characters that SMB forbids

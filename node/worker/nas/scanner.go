@@ -11,7 +11,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/blockhouse-san/blockhouse/internal/nasacl"
+	"github.com/blockhouse-san/blockhouse/internal/nas/nasacl"
 )
 
 const (

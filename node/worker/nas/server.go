@@ -1,6 +1,6 @@
 // Package nas is the file server of one NAS service. It runs under the service's supervisor, in its
 // own network, mount and UTS namespaces. It starts nfsd, smbd and their helpers, applies each new
-// configuration while they run, and reports its status (internal/nashost).
+// configuration while they run, and reports its status (internal/nas/nashost).
 package nas
 
 import (
@@ -14,8 +14,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/blockhouse-san/blockhouse/internal/nasconf"
-	"github.com/blockhouse-san/blockhouse/internal/nashost"
+	"github.com/blockhouse-san/blockhouse/internal/nas/nasconf"
+	"github.com/blockhouse-san/blockhouse/internal/nas/nashost"
 )
 
 const (

@@ -5,9 +5,9 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/blockhouse-san/blockhouse/internal/advice"
-	"github.com/blockhouse-san/blockhouse/internal/nasacl"
-	"github.com/blockhouse-san/blockhouse/internal/nasconf"
+	"github.com/blockhouse-san/blockhouse/internal/nas/nasacl"
+	"github.com/blockhouse-san/blockhouse/internal/nas/nasconf"
+	"github.com/blockhouse-san/blockhouse/internal/text/advice"
 )
 
 // Some ACLs restrict an allowed user less over SMB than they appear to. This file finds and reports them.

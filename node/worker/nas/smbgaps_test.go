@@ -6,8 +6,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/blockhouse-san/blockhouse/internal/nasacl"
-	"github.com/blockhouse-san/blockhouse/internal/nasconf"
+	"github.com/blockhouse-san/blockhouse/internal/nas/nasacl"
+	"github.com/blockhouse-san/blockhouse/internal/nas/nasconf"
 )
 
 func TestACLsThatSMBDoesNotEnforceAreReported(t *testing.T) {

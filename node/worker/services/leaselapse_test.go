@@ -6,8 +6,8 @@ import (
 	"testing"
 
 	"github.com/blockhouse-san/blockhouse/internal/env"
-	"github.com/blockhouse-san/blockhouse/internal/leasefile"
-	"github.com/blockhouse-san/blockhouse/internal/testproc"
+	"github.com/blockhouse-san/blockhouse/internal/files/leasefile"
+	"github.com/blockhouse-san/blockhouse/internal/testkit/testproc"
 )
 
 // The supervisors can detect an expired lease before the worker does. A start or stop that they interrupt

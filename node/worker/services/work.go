@@ -16,8 +16,8 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/hostdisk"
 	"github.com/blockhouse-san/blockhouse/internal/env"
-	"github.com/blockhouse-san/blockhouse/internal/floatingip"
-	"github.com/blockhouse-san/blockhouse/internal/leasefile"
+	"github.com/blockhouse-san/blockhouse/internal/files/leasefile"
+	"github.com/blockhouse-san/blockhouse/internal/network/floatingip"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
 	"github.com/blockhouse-san/blockhouse/service/reconcile"
 	"github.com/blockhouse-san/blockhouse/service/resource"

@@ -9,7 +9,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/internal/clusterformat"
 	"github.com/blockhouse-san/blockhouse/internal/env"
-	"github.com/blockhouse-san/blockhouse/internal/floatingip"
+	"github.com/blockhouse-san/blockhouse/internal/network/floatingip"
 	"github.com/blockhouse-san/blockhouse/target"
 )
 

@@ -4,7 +4,7 @@ import (
 	"path/filepath"
 	"slices"
 
-	"github.com/blockhouse-san/blockhouse/internal/volumedir"
+	"github.com/blockhouse-san/blockhouse/internal/volume/volumedir"
 	fsmstorage "github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/ipc"
 )

@@ -11,7 +11,7 @@ import (
 	"sync/atomic"
 
 	"github.com/blockhouse-san/blockhouse/api"
-	"github.com/blockhouse-san/blockhouse/internal/freebind"
+	"github.com/blockhouse-san/blockhouse/internal/network/freebind"
 	"github.com/blockhouse-san/blockhouse/node/ipc"
 	"github.com/blockhouse-san/blockhouse/target"
 )

@@ -15,7 +15,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/blockhouse-san/blockhouse/internal/seal"
-	"github.com/blockhouse-san/blockhouse/internal/volumekey"
+	"github.com/blockhouse-san/blockhouse/internal/volume/volumekey"
 )
 
 // replicaKeys gives access to the key files of the node's encrypted replicas.

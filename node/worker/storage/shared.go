@@ -16,7 +16,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/clvm/lvmap"
 	"github.com/blockhouse-san/blockhouse/dlm"
 	"github.com/blockhouse-san/blockhouse/internal/env"
-	"github.com/blockhouse-san/blockhouse/internal/volumedir"
+	"github.com/blockhouse-san/blockhouse/internal/volume/volumedir"
 	fsmstorage "github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/ipc"
 )

@@ -13,8 +13,8 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/blockhouse-san/blockhouse/internal/multihome"
-	"github.com/blockhouse-san/blockhouse/internal/sockname"
+	"github.com/blockhouse-san/blockhouse/internal/network/multihome"
+	"github.com/blockhouse-san/blockhouse/internal/network/sockname"
 	fsmstorage "github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/ipc/snapdata"
 	"github.com/blockhouse-san/blockhouse/node/worker/peernet"

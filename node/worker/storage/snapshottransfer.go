@@ -6,7 +6,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/blockhouse-san/blockhouse/block"
-	"github.com/blockhouse-san/blockhouse/internal/budget"
+	"github.com/blockhouse-san/blockhouse/internal/volume/budget"
 	"github.com/blockhouse-san/blockhouse/node/ipc/snapdata"
 )
 

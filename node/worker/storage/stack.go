@@ -17,7 +17,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/block/store"
 	"github.com/blockhouse-san/blockhouse/block/storeurl"
 	"github.com/blockhouse-san/blockhouse/clvm/lvmap"
-	"github.com/blockhouse-san/blockhouse/internal/budget"
+	"github.com/blockhouse-san/blockhouse/internal/volume/budget"
 	fsmstorage "github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 )
 

@@ -9,9 +9,9 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/block"
 	"github.com/blockhouse-san/blockhouse/block/crypt"
-	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/internal/seal"
-	"github.com/blockhouse-san/blockhouse/internal/volumekey"
+	"github.com/blockhouse-san/blockhouse/internal/text/advice"
+	"github.com/blockhouse-san/blockhouse/internal/volume/volumekey"
 	fsmstorage "github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 )
 

@@ -11,7 +11,7 @@ import (
 	"net/url"
 	"time"
 
-	"github.com/blockhouse-san/blockhouse/internal/connlimit"
+	"github.com/blockhouse-san/blockhouse/internal/network/connlimit"
 )
 
 // handshakeTimeout limits the TLS handshake, and the header of a request.

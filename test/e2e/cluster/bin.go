@@ -8,7 +8,7 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/blockhouse-san/blockhouse/internal/testproc"
+	"github.com/blockhouse-san/blockhouse/internal/testkit/testproc"
 )
 
 // Tags are the build tags of the binaries that Bin builds. With the tag mutations,

@@ -3,7 +3,7 @@ package cluster
 import (
 	"syscall"
 
-	"github.com/blockhouse-san/blockhouse/internal/testproc"
+	"github.com/blockhouse-san/blockhouse/internal/testkit/testproc"
 )
 
 // Process is a node's control process. It is a testproc.Proc, unless Launcher has replaced that.

@@ -16,7 +16,7 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/block/nbd"
-	"github.com/blockhouse-san/blockhouse/internal/testproc"
+	"github.com/blockhouse-san/blockhouse/internal/testkit/testproc"
 	"github.com/blockhouse-san/blockhouse/test/ledger"
 )
 

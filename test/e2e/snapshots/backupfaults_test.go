@@ -14,9 +14,9 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/block"
-	"github.com/blockhouse-san/blockhouse/internal/objectstore"
-	"github.com/blockhouse-san/blockhouse/internal/objectstore/s3test"
-	"github.com/blockhouse-san/blockhouse/internal/testproc"
+	"github.com/blockhouse-san/blockhouse/internal/testkit/testproc"
+	"github.com/blockhouse-san/blockhouse/internal/volume/objectstore"
+	"github.com/blockhouse-san/blockhouse/internal/volume/objectstore/s3test"
 	"github.com/blockhouse-san/blockhouse/node/feature/volumebackup/repo"
 )
 

@@ -13,7 +13,7 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/blockhouse-san/blockhouse/internal/objectstore/s3test"
+	"github.com/blockhouse-san/blockhouse/internal/volume/objectstore/s3test"
 )
 
 // proxyFault responds to a request in place of the server, to which forward would pass it.

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/cli/tgt"
-	"github.com/blockhouse-san/blockhouse/internal/testproc"
+	"github.com/blockhouse-san/blockhouse/internal/testkit/testproc"
 )
 
 // matrixOptions lists the options of tgtadm, each with a value that the client accepts.

@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/blockhouse-san/blockhouse/internal/testproc"
+	"github.com/blockhouse-san/blockhouse/internal/testkit/testproc"
 )
 
 var rewrite = flag.Bool("rewrite", false, "regenerate the table in README.md and, with BLOCKHOUSE_PROVE, the results of tgtd")

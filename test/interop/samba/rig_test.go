@@ -13,11 +13,11 @@ import (
 	"testing"
 	"time"
 
-	"github.com/blockhouse-san/blockhouse/internal/nasconf"
-	"github.com/blockhouse-san/blockhouse/internal/nashost"
-	"github.com/blockhouse-san/blockhouse/internal/testnet"
-	"github.com/blockhouse-san/blockhouse/internal/testproc"
-	"github.com/blockhouse-san/blockhouse/internal/testwait"
+	"github.com/blockhouse-san/blockhouse/internal/nas/nasconf"
+	"github.com/blockhouse-san/blockhouse/internal/nas/nashost"
+	"github.com/blockhouse-san/blockhouse/internal/testkit/testnet"
+	"github.com/blockhouse-san/blockhouse/internal/testkit/testproc"
+	"github.com/blockhouse-san/blockhouse/internal/testkit/testwait"
 	"github.com/blockhouse-san/blockhouse/node/worker/nas"
 )
 

@@ -9,8 +9,8 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/blockhouse-san/blockhouse/internal/nasconf"
-	"github.com/blockhouse-san/blockhouse/internal/testproc"
+	"github.com/blockhouse-san/blockhouse/internal/nas/nasconf"
+	"github.com/blockhouse-san/blockhouse/internal/testkit/testproc"
 )
 
 // suites lists what runs of smbtorture: the operations on files that the settings of a share can affect.

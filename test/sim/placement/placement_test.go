@@ -5,8 +5,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/blockhouse-san/blockhouse/internal/mutation"
-	"github.com/blockhouse-san/blockhouse/internal/testproc"
+	"github.com/blockhouse-san/blockhouse/internal/assert/mutation"
+	"github.com/blockhouse-san/blockhouse/internal/testkit/testproc"
 )
 
 // Groups stay together and primaries follow their hosts, without oscillating (SAFETY §12).

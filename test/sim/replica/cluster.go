@@ -10,7 +10,7 @@ import (
 	dev "github.com/blockhouse-san/blockhouse/block"
 	"github.com/blockhouse-san/blockhouse/block/replica/core"
 	"github.com/blockhouse-san/blockhouse/internal/env"
-	"github.com/blockhouse-san/blockhouse/internal/referee"
+	"github.com/blockhouse-san/blockhouse/internal/volume/referee"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 )
 

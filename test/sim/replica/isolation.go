@@ -6,7 +6,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/block/replica/core"
 	"github.com/blockhouse-san/blockhouse/internal/env"
-	"github.com/blockhouse-san/blockhouse/internal/referee"
+	"github.com/blockhouse-san/blockhouse/internal/volume/referee"
 )
 
 // This file simulates the loss of replication links while every node still reaches the Raft log, and

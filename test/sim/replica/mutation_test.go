@@ -6,8 +6,8 @@ import (
 	"strconv"
 	"testing"
 
-	"github.com/blockhouse-san/blockhouse/internal/mutation"
-	"github.com/blockhouse-san/blockhouse/internal/testproc"
+	"github.com/blockhouse-san/blockhouse/internal/assert/mutation"
+	"github.com/blockhouse-san/blockhouse/internal/testkit/testproc"
 )
 
 // mutations lists the rules of SAFETY §1 and §9, each of which is disabled in turn. from is the first

@@ -6,8 +6,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/blockhouse-san/blockhouse/internal/mutation"
-	"github.com/blockhouse-san/blockhouse/internal/testproc"
+	"github.com/blockhouse-san/blockhouse/internal/assert/mutation"
+	"github.com/blockhouse-san/blockhouse/internal/testkit/testproc"
 )
 
 // No service ever runs on two nodes, and all services run once the faults have stopped (SAFETY §8).

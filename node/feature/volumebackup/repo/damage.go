@@ -4,7 +4,7 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/blockhouse-san/blockhouse/internal/objectstore"
+	"github.com/blockhouse-san/blockhouse/internal/volume/objectstore"
 )
 
 var (

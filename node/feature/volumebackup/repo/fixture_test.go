@@ -20,7 +20,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/blockhouse-san/blockhouse/block"
-	"github.com/blockhouse-san/blockhouse/internal/objectstore"
+	"github.com/blockhouse-san/blockhouse/internal/volume/objectstore"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }

@@ -10,7 +10,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/blockhouse-san/blockhouse/internal/objectstore"
+	"github.com/blockhouse-san/blockhouse/internal/volume/objectstore"
 )
 
 const (

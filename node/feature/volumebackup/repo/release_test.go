@@ -14,8 +14,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/blockhouse-san/blockhouse/internal/objectstore"
-	"github.com/blockhouse-san/blockhouse/internal/testproc"
+	"github.com/blockhouse-san/blockhouse/internal/testkit/testproc"
+	"github.com/blockhouse-san/blockhouse/internal/volume/objectstore"
 )
 
 // releaseArchive has the files that the binaries of release 0.3.0 wrote for TestReleasedFeatures.

@@ -23,8 +23,8 @@ import (
 	"github.com/google/uuid"
 	"golang.org/x/crypto/argon2"
 
-	"github.com/blockhouse-san/blockhouse/internal/objectstore"
 	"github.com/blockhouse-san/blockhouse/internal/seal"
+	"github.com/blockhouse-san/blockhouse/internal/volume/objectstore"
 )
 
 const (

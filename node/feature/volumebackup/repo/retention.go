@@ -7,7 +7,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/blockhouse-san/blockhouse/internal/keeprule"
+	"github.com/blockhouse-san/blockhouse/internal/volume/keeprule"
 )
 
 // These problems of a manifest last only until a catalog shows the manifest again.

@@ -7,8 +7,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/blockhouse-san/blockhouse/internal/keeprule"
-	"github.com/blockhouse-san/blockhouse/internal/objectstore"
+	"github.com/blockhouse-san/blockhouse/internal/volume/keeprule"
+	"github.com/blockhouse-san/blockhouse/internal/volume/objectstore"
 )
 
 func TestRetention(t *testing.T) {

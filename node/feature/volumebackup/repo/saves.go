@@ -17,8 +17,8 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/blockhouse-san/blockhouse/api"
-	"github.com/blockhouse-san/blockhouse/internal/objectstore"
 	"github.com/blockhouse-san/blockhouse/internal/seal"
+	"github.com/blockhouse-san/blockhouse/internal/volume/objectstore"
 )
 
 const (

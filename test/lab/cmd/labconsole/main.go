@@ -9,7 +9,7 @@ import (
 	"net/netip"
 	"os"
 
-	"github.com/blockhouse-san/blockhouse/internal/netconsole"
+	"github.com/blockhouse-san/blockhouse/internal/kernel/netconsole"
 )
 
 func main() {

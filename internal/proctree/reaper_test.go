@@ -1,3 +1,0 @@
-package proctree_test
-
-import _ "github.com/blockhouse-san/blockhouse/internal/testreaper" // the tests start processes

@@ -1,3 +1,0 @@
-package run
-
-import _ "github.com/blockhouse-san/blockhouse/internal/testreaper" // the tests start processes
