@@ -111,7 +111,9 @@ func figuresOfTools(ctx context.Context, c *cluster, client *libiscsi, volume lo
 	if f[1], err = fioOnAllNodes(ctx, c, "--rw=randwrite", "--bs=4k", "--fdatasync=1", "--overwrite=1", "--unlink=1"); err != nil {
 		return f, err
 	}
-	r, err := client.run(ctx, volume, load.Pattern{Write: true, Size: 1 << 20, Depth: 4}, nil, warm, measure, func() {}, func() {})
+	// The check counts only flushed data. Without flushes, this small volume would measure the cache of the disk.
+	r, err := client.run(ctx, volume, load.Pattern{Write: true, Flush: true, Size: 1 << 20, Depth: 16}, nil, warm, measure,
+		func() {}, func() {})
 	if err != nil {
 		return f, err
 	}
