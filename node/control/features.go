@@ -106,9 +106,12 @@ func (m *member) makeFeatures() {
 	m.auth = newAuthorizer(m)
 	m.acks = problems.New(deps, m.fullStatus)
 	m.keys.Ended = m.access.EndedByRotation
+	// Volumes and filesystems call each other, and every manager keeps a copy of deps.
+	managed := new(struct{ feature.ManagedFilesystems })
+	deps.Filesystems = managed
 	m.volumes = volumes.New(deps)
-	gfs2, managed := filesystems.New(deps, m.volumes)
-	deps.Filesystems, m.volumes.Loader.Filesystems = managed, managed
+	gfs2, implementation := filesystems.New(deps, m.volumes)
+	managed.ManagedFilesystems = implementation
 	m.sessions = &targets.Sessions{Base: m.base, Workers: m.workers, Table: m.table, View: m.view}
 	logins := &targets.Logins{Deps: deps, Sessions: m.sessions}
 	accounts := &targets.Accounts{Base: m.base, ID: m.id, Keys: m.keys, Catalog: m.volumes.Catalog, Settle: deps.Settle,
