@@ -27,6 +27,10 @@ const recheckInterval = 10 * time.Second
 // data that it has missed changes without a notification. It is just below the pause of an idle loop.
 const degradedInterval = 900 * time.Millisecond
 
+// pollInterval is the shortest time between two rounds that ask every backing store whether it has failed, which no
+// notification reports. It keeps that cost out of a quick series of changes.
+const pollInterval = 500 * time.Millisecond
+
 // pendingChecks holds what a round must check in addition to changed records.
 type pendingChecks struct {
 	all atomic.Bool // something that may concern every volume
@@ -68,6 +72,7 @@ type round struct {
 	ids    map[string]bool // volumes to check
 	want   *desired
 	gate   string
+	polled env.Boot // when a round last asked every backing store whether it has failed
 }
 
 // begin starts a new round.
@@ -78,6 +83,10 @@ func (w *worker) begin(want *desired, gate string) *round {
 	r.ids, w.pending.ids = w.pending.ids, nil
 	w.pending.mu.Unlock()
 	r.all = w.pending.all.Swap(false) || last.want == nil || gate != last.gate || !sameSharedState(want, last.want)
+	r.polled = last.polled
+	if r.now.Sub(r.polled) >= pollInterval {
+		r.polled = r.now
+	}
 	w.round = r
 	return &w.round
 }
@@ -100,7 +109,7 @@ type lastCheck struct {
 // skips reports whether a volume with a local replica is unchanged and can be skipped.
 func (r *round) skips(v *volume, rec *fsmstorage.Volume) bool {
 	return !r.all && v.lastCheck.rec == rec && !r.ids[v.uuid] && r.now < v.lastCheck.again &&
-		(v.member == nil || block.Failed(v.dev()) == nil)
+		(v.member == nil || r.polled != r.now || block.Failed(v.dev()) == nil)
 }
 
 // in reports whether a volume is checked in this round.
