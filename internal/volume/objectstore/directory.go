@@ -113,3 +113,21 @@ func (d *directory) Delete(_ context.Context, name string) error {
 }
 
 func (d *directory) DeleteDir(_ context.Context, dir string) error { return os.RemoveAll(d.path(dir)) }
+
+// Names is like Store.List, but returns only the names, in any order. That spares a directory one system call
+// for each entry.
+func Names(ctx context.Context, s Store, dir string) (names []string, err error) {
+	if d, ok := s.(*directory); ok {
+		f, err := os.Open(d.path(dir))
+		if err != nil {
+			return nil, d.ifMissing(err, nil)
+		}
+		defer f.Close()
+		return f.Readdirnames(0)
+	}
+	entries, err := s.List(ctx, dir)
+	for _, e := range entries {
+		names = append(names, e.Name)
+	}
+	return names, err
+}

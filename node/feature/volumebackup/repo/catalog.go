@@ -36,16 +36,14 @@ func (e *Entry) Supersedes(earlier *Entry, now time.Time) bool {
 // Catalog lists backups, oldest first.
 type Catalog []Entry
 
-func listIDs(ctx context.Context, store objectstore.Store, dir string) (ids []string, _ error) {
-	entries, err := store.List(ctx, dir)
+// listIDs returns the sorted names in a directory of the repository that are IDs.
+func listIDs(ctx context.Context, store objectstore.Store, dir string) ([]string, error) {
+	names, err := objectstore.Names(ctx, store, dir)
 	if err != nil {
 		return nil, fmt.Errorf("list %s: %w", dir, err)
 	}
-	for _, e := range entries {
-		if CheckID(e.Name) == nil {
-			ids = append(ids, e.Name)
-		}
-	}
+	ids := slices.DeleteFunc(names, func(name string) bool { return CheckID(name) != nil })
+	slices.Sort(ids)
 	return ids, nil
 }
 
@@ -60,7 +58,6 @@ func (r *Repository) listing(ctx context.Context) (l listing, err error) {
 	if l.manifests, err = listIDs(ctx, r.store, manifestDir); err != nil {
 		return l, err
 	}
-	slices.Sort(l.manifests)
 	r.noteRead()
 	l.ids, err = listIDs(ctx, r.store, dataDir)
 	l.ids = slices.Compact(slices.Sorted(slices.Values(append(l.ids, l.manifests...))))
