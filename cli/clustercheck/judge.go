@@ -183,6 +183,9 @@ func (j *judge) judgeFenceDevices() {
 	for _, s := range j.Fence {
 		runs := slices.ContainsFunc(j.Nodes, func(n Node) bool { return n.Name == s.Node && n.NoResponse == "" })
 		switch note := "the fence device " + s.Device + " was not queried for every node: " + s.Skipped; {
+		case s.Error != "" && s.By == "":
+			once(FenceFailed, s, "name other nodes in --from with clusteradm fence device add --replace",
+				fmt.Sprintf("the fence device %s cannot fence %s: %s", s.Device, s.Node, s.Error))
 		case s.Error != "":
 			once(FenceFailed, s, "correct the device's address or password with clusteradm fence device add --replace",
 				fmt.Sprintf("the fence device %s did not report the status of %s to %s: %s", s.Device, s.Node, s.By, s.Error))

@@ -143,6 +143,9 @@ func TestEachFaultIsNamedAlone(t *testing.T) {
 			m.Fence = []api.FenceDeviceStatus{{Device: "bmc", Node: "n1"}, {Device: "old", Node: "n1", Skipped: "no status"},
 				{Device: "pdu", Node: "n1", Error: "denied"}, {Device: "pdu", Node: "n2", Error: "denied"}}
 		}, "fence.failed n1,n2", ""},
+		{"a device that only its victim may use", 3, func(m *Measurements) {
+			m.Fence = []api.FenceDeviceStatus{{Device: "bmc", Node: "n3", Error: "no other member may use the device"}}
+		}, "fence.failed n3", ""},
 		{"wrong plug", 3, func(m *Measurements) { m.Fence = []api.FenceDeviceStatus{{Device: "pdu", Node: "n3", Off: true}} }, "fence.wrong-plug n3", ""},
 
 		{"symptoms without a cause", 3, disturb, "volume.failed ; volume.slow ; handover.slow n1; handover.failed n2", ""},

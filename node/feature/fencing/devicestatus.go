@@ -93,8 +93,12 @@ func (fe *Fences) queryDevice(ctx context.Context, q statusQuery, nodes []member
 	}
 	leases := fe.Table.Leases()
 	executors := slices.DeleteFunc(slices.Clone(nodes), func(r members.Record) bool {
-		return r.Name == q.Node || leases[r.Name].Left <= 0 || len(d.Executors) > 0 && !slices.Contains(d.Executors, r.Name)
+		return r.Name == q.Node || r.Status == members.Left || len(d.Executors) > 0 && !slices.Contains(d.Executors, r.Name)
 	})
+	if len(executors) == 0 && len(d.Executors) > 0 {
+		return api.FenceDeviceStatus{Error: "no other member may use the device, and a node cannot fence itself"}
+	}
+	executors = slices.DeleteFunc(executors, func(r members.Record) bool { return leases[r.Name].Left <= 0 })
 	if len(executors) == 0 {
 		return api.FenceDeviceStatus{Skipped: "no other node that may use the device is online"}
 	}
@@ -106,7 +110,7 @@ func (fe *Fences) queryDevice(ctx context.Context, q statusQuery, nodes []member
 		s, err = fe.requestStatus(ctx, by, q)
 	}
 	if err != nil {
-		s = api.FenceDeviceStatus{Skipped: by + " did not run the agent: " + api.AsError(err).Message}
+		s = api.FenceDeviceStatus{Error: "the agent did not run: " + api.AsError(err).Message}
 	}
 	s.By = by
 	return s
