@@ -20,6 +20,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/settings"
 	"github.com/blockhouse-san/blockhouse/node/core/lease"
+	"github.com/blockhouse-san/blockhouse/node/core/wildcard"
 	"github.com/blockhouse-san/blockhouse/node/ipc"
 )
 
@@ -27,30 +28,10 @@ import (
 // network of the node. The other addresses are in a setting, so that discovery also lists them while
 // the node is down.
 
-// portalsPrefix, followed by the index of a member, is the key of the setting with its ipc.NetworkPortals.
-const portalsPrefix = "node.portals."
-
 // maxPortals limits the setting on a node with very many interfaces.
 const maxPortals = 256
 
-func portalsKey(r *members.Record) string { return portalsPrefix + strconv.Itoa(r.Index) }
-
-func recordedPortals(v machines.View, r *members.Record) (out []ipc.NetworkPortal) {
-	if s, ok := v.Settings.Get(portalsKey(r)); !ok || json.Unmarshal([]byte(s.Value), &out) != nil {
-		return nil
-	}
-	return out
-}
-
-func workerState(v machines.View) any {
-	out := map[string][]ipc.NetworkPortal{}
-	for _, r := range v.Members.State().List() {
-		if portals := recordedPortals(v, &r); len(portals) > 0 {
-			out[r.Name] = portals
-		}
-	}
-	return out
-}
+func workerState(v machines.View) any { return wildcard.All(v) }
 
 // link is a network interface.
 type link struct {
@@ -74,7 +55,7 @@ func (l *listeners) networkPortals(own *members.Record) []ipc.NetworkPortal {
 		return nil
 	}
 	var recorded []ipc.NetworkPortal
-	l.Cluster().Read(func(v machines.View) { recorded = recordedPortals(v, own) })
+	l.Cluster().Read(func(v machines.View) { recorded = wildcard.Of(v, own) })
 	return portalsOn(links, ports, recorded)
 }
 
@@ -148,10 +129,10 @@ func (l *listeners) recordPortals(ctx context.Context) {
 	l.Cluster().Read(func(v machines.View) {
 		keep := map[string]bool{}
 		for _, m := range v.Members.State().List() {
-			key, seen := portalsKey(&m), leases[m.Name]
+			key, seen := wildcard.Key(&m), leases[m.Name]
 			keep[key] = true
 			r, _ := lease.FeatureReport[report](seen, ipc.ListenFeature)
-			if seen.Left <= 0 || r.Portals == nil || slices.Equal(r.Portals, recordedPortals(v, &m)) {
+			if seen.Left <= 0 || r.Portals == nil || slices.Equal(r.Portals, wildcard.Of(v, &m)) {
 				continue
 			}
 			if b, err := json.Marshal(r.Portals); err == nil {
@@ -159,7 +140,7 @@ func (l *listeners) recordPortals(ctx context.Context) {
 				changes = append(changes, settings.Set{Key: key, Value: string(b), Version: old.Version})
 			}
 		}
-		for _, key := range v.Settings.KeysWithPrefix(portalsPrefix) {
+		for _, key := range v.Settings.KeysWithPrefix(wildcard.KeyPrefix) {
 			if !keep[key] {
 				old, _ := v.Settings.Get(key)
 				changes = append(changes, settings.Delete{Key: key, Version: old.Version})

@@ -12,6 +12,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/block/file"
 	"github.com/blockhouse-san/blockhouse/internal/text/advice"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/leader"
@@ -19,6 +20,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/core/policy"
 	"github.com/blockhouse-san/blockhouse/node/core/scratch"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
+	"github.com/blockhouse-san/blockhouse/node/core/wildcard"
 )
 
 // firstTID is the lowest number of a scratch target. Scripts for tgtadm count on the low numbers.
@@ -74,14 +76,28 @@ func (f *scratchVolumes) create(ctx context.Context, who api.Principal, q api.Sc
 
 	out := api.Scratch{APIVersion: api.Version, UUID: id.UUID, Name: v.Name, Purpose: id.Purpose, Size: v.Config.Size,
 		Primary: v.Config.Primary, Replicas: v.Config.Members(), Target: iqn, LUN: scratch.LUN, Initiator: id.Initiator()}
-	for _, r := range f.View(ctx).Members.List() {
-		if r.Roles.Storage && r.Status != members.Left {
-			for _, address := range r.LoginAddresses() {
-				out.Portals = append(out.Portals, api.ScratchPortal{Node: r.Name, Address: address})
+	f.Cluster().Read(func(v machines.View) { out.Portals = portals(v) })
+	return out, nil
+}
+
+// portals returns the portals of all storage nodes. Like a host with multipath, a client needs a path on each network.
+func portals(v machines.View) (out []api.ScratchPortal) {
+	recorded := wildcard.All(v)
+	for _, r := range v.Members.State().List() {
+		if !r.Roles.Storage || r.Status == members.Left {
+			continue
+		}
+		addresses := r.LoginAddresses()
+		for _, p := range wildcard.OnSharedNetworks(recorded, r.Name) {
+			if !slices.Contains(addresses, p.String()) {
+				addresses = append(addresses, p.String())
 			}
 		}
+		for _, address := range addresses {
+			out = append(out, api.ScratchPortal{Node: r.Name, Address: address})
+		}
 	}
-	return out, nil
+	return out
 }
 
 // createTarget creates the target of a scratch volume, unless it exists, and returns its name. The names are
