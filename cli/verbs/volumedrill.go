@@ -147,6 +147,9 @@ func (x *volumeDrill) start(ctx context.Context) error {
 	defer d.Close()
 	v := d.Volume()
 	x.options.Print("Writing to %s, which has replicas on %s. Its primary is %s.", v.Name, strings.Join(v.Replicas, ", "), v.Primary)
+	if len(v.Replicas) > 1 {
+		x.options.Print("A power cut tests only the disk of the primary. Run one drill for each node, with --node NODE, to test all disks.")
+	}
 	x.options.Print("Press Ctrl-C to stop and verify. If this machine loses power, run: %s",
 		advice.Run("volume drill %s --verify --dir %s", v.Name, x.options.Dir))
 	writing := ctx
@@ -173,8 +176,13 @@ func (x *volumeDrill) finishDrill(ctx context.Context, d *drill.Drill) error {
 		return err
 	}
 	if r.Lost == 0 && !x.keep {
+		// Ctrl-C also ends a program that reads the output, such as tee. The result must not vanish with the volume.
+		x.options.Print("None of %d flushed writes was lost. Erasing %s.", r.Writes, r.Volume)
 		err = d.Delete(ctx)
 		r.Kept = err != nil
+		if r.Kept && api.AsError(err).Code != api.CodeRefused {
+			err = d.Remains(err)
+		}
 	}
 	if err := printOne(x.app, r, drillResultView()); err != nil {
 		return err

@@ -26,6 +26,7 @@ const (
 	// writes since the last update are not verified.
 	saveInterval   = 50 * time.Millisecond
 	reportInterval = 10 * time.Second
+	lookupTimeout  = 2 * time.Second
 	maxPauses      = 100
 )
 
@@ -163,10 +164,14 @@ func (d *Drill) Write(ctx context.Context) error {
 			}
 		}
 	})
-	if err := group.Wait(); err != nil {
-		return err
+	err := group.Wait()
+	if err == nil {
+		err = d.save()
 	}
-	return d.save()
+	if err != nil {
+		return d.Remains(err)
+	}
+	return nil
 }
 
 func (d *Drill) save() error {
@@ -198,6 +203,9 @@ func (d *Drill) lost(ranges []scratch.Range) error {
 // Verify logs in again, and reads back the last flushed write of each block. It waits for the volume until
 // ctx ends.
 func (d *Drill) Verify(ctx context.Context) (Result, error) {
+	if d.isGone(ctx) {
+		return Result{}, d.goneError()
+	}
 	checked, err := 0, d.disk.login(ctx)
 	if err == nil {
 		checked, err = d.writer.Verify(ctx)
@@ -214,6 +222,26 @@ func (d *Drill) Verify(ctx context.Context) (Result, error) {
 	return Result{Volume: v.Name, UUID: v.UUID, Started: d.record.Started, Writes: r.Writes, Checked: checked, Lost: r.LostWrites(),
 		LostWrites: append([]scratch.Range{}, r.Lost...), Errors: r.Errors, Pauses: r.Pauses, LongestPause: r.LongestPause,
 		RecentPauses: append([]Pause{}, d.record.Pauses...), Kept: true}, nil
+}
+
+// isGone reports whether the cluster says that the volume no longer exists. The API may be down in a drill.
+func (d *Drill) isGone(ctx context.Context) bool {
+	ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
+	defer cancel()
+	_, err := api.Call(ctx, d.client, api.RouteGetVolume, api.ByName{Name: d.Volume().UUID})
+	return err != nil && api.AsError(err).Code == api.CodeNotFound
+}
+
+func (d *Drill) goneError() error {
+	name := d.Volume().Name
+	return api.Errorf(api.CodeNotFound, "check --addr, or remove the record with "+advice.Run("volume drill %s --discard", name),
+		"volume drill: the cluster has no volume %s, so it was either discarded or lost", name)
+}
+
+// Remains adds to an error that the volume and the record of the drill still exist.
+func (d *Drill) Remains(err error) error {
+	e, name := api.AsError(err), d.Volume().Name
+	return api.Errorf(e.Code, advice.Run("volume drill %s --verify", name), "volume drill: %s; the volume %s remains", e.Message, name)
 }
 
 // Delete erases the volume, and then removes the record.

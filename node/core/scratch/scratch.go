@@ -59,6 +59,12 @@ func Is(v *storage.Volume) bool {
 	return ok
 }
 
+// WasCreated reports whether v was created as a scratch volume. It may have become an ordinary volume since.
+func WasCreated(v *storage.Volume) bool {
+	id, ok := parse(v.Request)
+	return ok && id.UUID == v.Config.UUID
+}
+
 // OfTarget returns the ID of t, and reports whether t is the target of a scratch volume and has no other
 // use. t may be nil.
 func OfTarget(s *storage.State, t *storage.Target) (ID, bool) {
