@@ -104,8 +104,7 @@ func HostStatus(ctx context.Context, c *Client) (Status, error) {
 
 // Do sends in as the request body and decodes the response into out. If in is nil, the request has
 // no body. If out is nil, the response is discarded. If it is a RawBody, the response must fill it exactly.
-// Every error is an *Error, whose Code
-// determines the exit status.
+// Every error is an *Error, whose Code determines the exit status.
 func (c *Client) Do(ctx context.Context, method, path string, in, out any) error {
 	if c.nodes != nil {
 		return c.nodes.each(ctx, c, func(one *Client) error { return one.Do(ctx, method, path, in, out) })
@@ -145,11 +144,14 @@ func (c *Client) Do(ctx context.Context, method, path string, in, out any) error
 		return nil
 	}
 	if buffer, ok := out.(RawBody); ok {
-		if resp.ContentLength != int64(len(buffer)) {
+		if resp.ContentLength >= 0 && resp.ContentLength != int64(len(buffer)) {
 			return Errorf(CodeInternal, "", "the response to %s %s has %d bytes instead of %d", method, path, resp.ContentLength, len(buffer))
 		}
 		if _, err = io.ReadFull(resp.Body, buffer); err != nil {
 			return c.transportError(ctx, err)
+		}
+		if extra, _ := io.CopyN(io.Discard, resp.Body, 1); extra > 0 { // a chunked response announces no length
+			return Errorf(CodeInternal, "", "the response to %s %s has more than %d bytes", method, path, len(buffer))
 		}
 		return nil
 	}
