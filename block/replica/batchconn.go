@@ -4,7 +4,7 @@ import (
 	"net"
 	"sync"
 
-	"github.com/blockhouse-san/blockhouse/internal/network/multihome"
+	"github.com/blockhouse-san/blockhouse/internal/multihome"
 )
 
 // batchConn is the TCP connection beneath a stream's TLS layer. TLS reads and writes one record of

@@ -18,8 +18,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/block/replica/wire"
 	"github.com/blockhouse-san/blockhouse/internal/clusterformat"
 	"github.com/blockhouse-san/blockhouse/internal/env"
+	"github.com/blockhouse-san/blockhouse/internal/multihome"
 	"github.com/blockhouse-san/blockhouse/internal/network/connlimit"
-	"github.com/blockhouse-san/blockhouse/internal/network/multihome"
 )
 
 const (

@@ -12,8 +12,8 @@ import (
 
 	"github.com/hashicorp/memberlist"
 
+	"github.com/blockhouse-san/blockhouse/internal/multihome"
 	"github.com/blockhouse-san/blockhouse/internal/network/connlimit"
-	"github.com/blockhouse-san/blockhouse/internal/network/multihome"
 )
 
 // transport wraps memberlist's transport and closes outgoing connections when ctx ends. Otherwise

@@ -3,7 +3,7 @@ package resource
 import (
 	"testing"
 
-	"github.com/blockhouse-san/blockhouse/internal/nas/nasconf"
+	"github.com/blockhouse-san/blockhouse/internal/nasconf"
 )
 
 func TestALaterOptionCannotCancelThoseOfANAS(t *testing.T) {

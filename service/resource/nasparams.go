@@ -9,8 +9,8 @@ import (
 	"strings"
 
 	"github.com/blockhouse-san/blockhouse/internal/mount/mountopt"
-	"github.com/blockhouse-san/blockhouse/internal/nas/nasconf"
 	"github.com/blockhouse-san/blockhouse/internal/nas/nashost"
+	"github.com/blockhouse-san/blockhouse/internal/nasconf"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
 )
 

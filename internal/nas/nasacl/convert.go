@@ -3,7 +3,7 @@ package nasacl
 import (
 	"maps"
 
-	"github.com/blockhouse-san/blockhouse/internal/nas/nasconf"
+	"github.com/blockhouse-san/blockhouse/internal/nasconf"
 )
 
 // This file moves the rights that all users have between the entry for others and the hidden groups.

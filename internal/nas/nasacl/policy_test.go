@@ -6,7 +6,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/blockhouse-san/blockhouse/internal/nas/nasconf"
+	"github.com/blockhouse-san/blockhouse/internal/nasconf"
 	"github.com/blockhouse-san/blockhouse/internal/testkit/testproc"
 )
 

@@ -3,7 +3,7 @@ package nasacl
 import (
 	"maps"
 
-	"github.com/blockhouse-san/blockhouse/internal/nas/nasconf"
+	"github.com/blockhouse-san/blockhouse/internal/nasconf"
 )
 
 // The kernel lets the owner of a file change it whatever its ACL is, and an ACL can name any user or

@@ -13,7 +13,7 @@ import (
 	"path/filepath"
 
 	"github.com/blockhouse-san/blockhouse/internal/files/durable"
-	"github.com/blockhouse-san/blockhouse/internal/nas/nasconf"
+	"github.com/blockhouse-san/blockhouse/internal/nasconf"
 )
 
 // root has the directory of each instance. Like an address, it belongs to the machine.

@@ -4,7 +4,7 @@ import (
 	"testing"
 
 	"github.com/blockhouse-san/blockhouse/internal/assert/invariants"
-	"github.com/blockhouse-san/blockhouse/internal/nas/nasconf"
+	"github.com/blockhouse-san/blockhouse/internal/nasconf"
 	"github.com/blockhouse-san/blockhouse/internal/testkit/testinvariants"
 )
 

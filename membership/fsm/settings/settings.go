@@ -84,14 +84,14 @@ type Members interface {
 // Machine is sub-machine 8. It has no lock of its own, because fsm.FSM holds one.
 type Machine struct {
 	s       *State
-	keys    []string // of s.Values, sorted
+	keys    *[]string // of s.Values, sorted; a pointer keeps Machine comparable
 	members Members
 }
 
 func newState() *State { return &State{Format: BaseFormat, Values: map[string]*Value{}} }
 
 // New returns a machine with empty state.
-func New(m Members) *Machine { return &Machine{s: newState(), members: m} }
+func New(m Members) *Machine { return &Machine{s: newState(), keys: new([]string), members: m} }
 
 // ID implements fsm.Machine.
 func (*Machine) ID() fsm.ID { return fsm.Config }
@@ -124,22 +124,22 @@ func (m *Machine) Restore(version uint32, r io.Reader) (func(), error) {
 	}
 	return func() {
 		commit()
-		m.keys = m.s.Keys()
+		*m.keys = m.s.Keys()
 	}, nil
 }
 
 // put stores a setting.
 func (m *Machine) put(key string, v *Value) {
-	if i, found := slices.BinarySearch(m.keys, key); !found {
-		m.keys = slices.Insert(m.keys, i, key)
+	if i, found := slices.BinarySearch(*m.keys, key); !found {
+		*m.keys = slices.Insert(*m.keys, i, key)
 	}
 	m.s.Values[key] = v
 }
 
 // remove deletes a setting, if it exists.
 func (m *Machine) remove(key string) {
-	if i, found := slices.BinarySearch(m.keys, key); found {
-		m.keys = slices.Delete(m.keys, i, i+1)
+	if i, found := slices.BinarySearch(*m.keys, key); found {
+		*m.keys = slices.Delete(*m.keys, i, i+1)
 	}
 	delete(m.s.Values, key)
 }
@@ -147,8 +147,8 @@ func (m *Machine) remove(key string) {
 // KeysWithPrefix returns the sorted keys that start with prefix, without visiting any other key. Call it
 // inside fsm.FSM.View.
 func (m *Machine) KeysWithPrefix(prefix string) []string {
-	first, _ := slices.BinarySearch(m.keys, prefix)
-	rest := m.keys[first:]
+	first, _ := slices.BinarySearch(*m.keys, prefix)
+	rest := (*m.keys)[first:]
 	return slices.Clone(rest[:sort.Search(len(rest), func(i int) bool { return !strings.HasPrefix(rest[i], prefix) })])
 }
 

@@ -5,7 +5,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/blockhouse-san/blockhouse/internal/network/multihome"
+	"github.com/blockhouse-san/blockhouse/internal/multihome"
 )
 
 // congested reports whether at least two packets on c are unacknowledged. TCP retransmits at

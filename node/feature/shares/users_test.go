@@ -3,7 +3,7 @@ package shares
 import (
 	"testing"
 
-	"github.com/blockhouse-san/blockhouse/internal/nas/nasconf"
+	"github.com/blockhouse-san/blockhouse/internal/nasconf"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
 )
 

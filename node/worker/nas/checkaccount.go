@@ -3,7 +3,7 @@ package nas
 import (
 	"crypto/rand"
 
-	"github.com/blockhouse-san/blockhouse/internal/nas/nasconf"
+	"github.com/blockhouse-san/blockhouse/internal/nasconf"
 )
 
 // checkPassword is the password of the health check. It exists only in the memory of this process.

@@ -5,8 +5,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/blockhouse-san/blockhouse/internal/nas/nasconf"
 	"github.com/blockhouse-san/blockhouse/internal/nas/nashost"
+	"github.com/blockhouse-san/blockhouse/internal/nasconf"
 )
 
 func TestOnlyOlderDataStopsTheServer(t *testing.T) {

@@ -8,8 +8,8 @@ import (
 	"os"
 	"strconv"
 
-	"github.com/blockhouse-san/blockhouse/internal/nas/nasconf"
 	"github.com/blockhouse-san/blockhouse/internal/nas/nashost"
+	"github.com/blockhouse-san/blockhouse/internal/nasconf"
 )
 
 const (

@@ -13,8 +13,8 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/internal/files/durable"
-	"github.com/blockhouse-san/blockhouse/internal/nas/nasconf"
 	"github.com/blockhouse-san/blockhouse/internal/nas/nashost"
+	"github.com/blockhouse-san/blockhouse/internal/nasconf"
 )
 
 // An SMB client that has lost its connection reopens its files by name, and continues to write where it

@@ -10,8 +10,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/blockhouse-san/blockhouse/internal/nas/nasconf"
 	"github.com/blockhouse-san/blockhouse/internal/nas/nashost"
+	"github.com/blockhouse-san/blockhouse/internal/nasconf"
 )
 
 // samba is what the server knows about its smbd.
@@ -36,7 +36,7 @@ func (s *server) applySMB(ctx context.Context) error {
 	if _, needed := ready.Protocols(); !needed && !s.serves(nashost.PortSMB) {
 		return namesErr
 	}
-	text := ready.SambaConf(fmt.Sprintf("NAS-%X", s.Address.Addr().AsSlice()), legacy...)
+	text := ready.SambaConfWithLegacy(fmt.Sprintf("NAS-%X", s.Address.Addr().AsSlice()), legacy)
 	err := errors.Join(nashost.Replace("/etc/samba/smbpasswd", []byte(s.config.SambaPasswd()+checkAccount()), 0o600),
 		nashost.Replace("/etc/samba/smb.conf", []byte(text), 0o644))
 	switch {

@@ -8,9 +8,9 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/blockhouse-san/blockhouse/internal/nas/nasconf"
 	"github.com/blockhouse-san/blockhouse/internal/nas/nashost"
 	"github.com/blockhouse-san/blockhouse/internal/nas/sharecheck"
+	"github.com/blockhouse-san/blockhouse/internal/nasconf"
 )
 
 // The server opens its shares as a client does. A failure is only reported, because a restart or a move

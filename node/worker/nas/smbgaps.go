@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"github.com/blockhouse-san/blockhouse/internal/nas/nasacl"
-	"github.com/blockhouse-san/blockhouse/internal/nas/nasconf"
+	"github.com/blockhouse-san/blockhouse/internal/nasconf"
 	"github.com/blockhouse-san/blockhouse/internal/text/advice"
 )
 

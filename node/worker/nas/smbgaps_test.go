@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/internal/nas/nasacl"
-	"github.com/blockhouse-san/blockhouse/internal/nas/nasconf"
+	"github.com/blockhouse-san/blockhouse/internal/nasconf"
 )
 
 func TestACLsThatSMBDoesNotEnforceAreReported(t *testing.T) {

@@ -12,7 +12,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/blockhouse-san/blockhouse/api"
-	"github.com/blockhouse-san/blockhouse/internal/network/multihome"
+	"github.com/blockhouse-san/blockhouse/internal/multihome"
 	"github.com/blockhouse-san/blockhouse/node/ipc/linktest"
 	"github.com/blockhouse-san/blockhouse/node/ipc/snapdata"
 	"github.com/blockhouse-san/blockhouse/node/worker/peernet"

@@ -67,9 +67,12 @@ shadow:sort = desc
 shadow:fixinodes = yes
 `
 
-// SambaConf renders smb.conf(5) for a server with the given NetBIOS name. legacy names the shares that
-// already had files before Samba translated names and stored ACLs for them.
-func (c *Catalog) SambaConf(server string, legacy ...string) string {
+// SambaConf renders smb.conf(5) for a server with the given NetBIOS name.
+func (c *Catalog) SambaConf(server string) string { return c.SambaConfWithLegacy(server, nil) }
+
+// SambaConfWithLegacy is like SambaConf. legacy names the shares that already had files before Samba
+// translated names and stored ACLs for them.
+func (c *Catalog) SambaConfWithLegacy(server string, legacy []string) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "[global]\nnetbios name = %s\n%s%s%s", server, c.guestSettings(), sambaServer, sambaShares)
 	for _, s := range Sorted(c.Shares) {
