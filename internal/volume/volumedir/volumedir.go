@@ -24,6 +24,7 @@ const (
 	identityFile = "identity"         // in the volume directory
 	acceptFile   = "accept"           // in the volume directory; an operator creates it
 	recordFile   = "storage-dir.json" // in the data directory
+	hadDiskFile  = "had-data-disk"    // in the data directory; see LostItsDisk
 )
 
 // ErrUnmounted means that the filesystem that held the volume directory is not mounted.
@@ -34,7 +35,8 @@ type Dir struct {
 	Path    string // Path is the volume directory.
 	DataDir string // DataDir is the node's data directory.
 
-	mountOf func(path string) (string, error) // for tests; nil means mountPoint
+	mountOf  func(path string) (string, error) // for tests; nil means mountPoint
+	deviceOf func(path string) (uint64, error) // for tests; nil means device
 }
 
 // record describes the volume directory as the node last used it.
@@ -55,6 +57,9 @@ func (d Dir) Check() error {
 // concurrent.
 func (d Dir) Claim() error {
 	was, now, err := d.inspect()
+	if err == nil {
+		err = d.recordDisk()
+	}
 	if err != nil || was == now && !d.accepted() {
 		return err
 	}
@@ -90,12 +95,12 @@ func (d Dir) Previous() string {
 // Forget removes the identity of the directory and its record, so that the node accepts any directory.
 func (d Dir) Forget() error {
 	return errors.Join(os.RemoveAll(filepath.Join(d.DataDir, recordFile)), os.RemoveAll(filepath.Join(d.Path, identityFile)),
-		os.RemoveAll(filepath.Join(d.Path, acceptFile)))
+		os.RemoveAll(filepath.Join(d.Path, acceptFile)), os.RemoveAll(filepath.Join(d.DataDir, hadDiskFile)))
 }
 
 // IsOwnFile reports whether this package uses a file of that name, in the volume directory or the data directory.
 func IsOwnFile(name string) bool {
-	return name == identityFile || name == acceptFile || name == recordFile
+	return name == identityFile || name == acceptFile || name == recordFile || name == hadDiskFile
 }
 
 func (d Dir) accepted() bool {

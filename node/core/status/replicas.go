@@ -184,7 +184,7 @@ func redundancy(p View, v *storage.Volume) (api.Health, string) {
 		}
 	}
 	if missesReplica(&p, v) {
-		out = append(out, "a replica was lost with its node and has not been replaced")
+		out = append(out, "a replica was lost with its node or its disk, and has not been replaced")
 	}
 	switch {
 	case v.Reaches():
