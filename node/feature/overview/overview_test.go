@@ -112,6 +112,11 @@ func TestTasks(t *testing.T) {
 	if x := tasks["scrub/db"]; x.Stop != "clusteradm volume scrub db --stop" || x.ETA < 200*time.Second {
 		t.Errorf("the scrub is %+v", x)
 	}
+	var thin status.View
+	thin.Leases = map[string]lease.Seen{"n1": {Volumes: []ipc.VolumeReport{{Allocated: 1 << 30}}}}
+	if _, tasks = list(thin); tasks["scrub/db"].ETA != 0 {
+		t.Errorf("the scrub of a thin volume has an estimate: %+v", tasks["scrub/db"])
+	}
 	_, tasks = list(status.View{Stale: true})
 	for task := range maps.Values(tasks) {
 		if task.State != api.TaskUnknown && !task.State.Finished() {

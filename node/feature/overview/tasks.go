@@ -98,7 +98,7 @@ func volumeTasks(p *status.View, v *api.Volume) (out []api.Task) {
 		}
 	}
 	if v.Checksums != nil && v.Checksums.Scrub != nil {
-		t := passTask(v, v.Checksums.Scrub, "scrub")
+		t := passTask(p, v, v.Checksums.Scrub, "scrub")
 		t.What, t.Command = "verify the checksums of volume "+v.Name, advice.Run("volume show %s", v.Name)
 		if n := v.Checksums.Scrub.Damaged; n > 0 && t.Why == "" {
 			t.Why = fmt.Sprintf("%d blocks of 4 KiB had a checksum mismatch", n)
@@ -106,7 +106,7 @@ func volumeTasks(p *status.View, v *api.Volume) (out []api.Task) {
 		add(api.TaskScrub, t)
 	}
 	if c := v.Compared; c != nil {
-		t := passTask(v, c, "verify")
+		t := passTask(p, v, c, "verify")
 		t.What = "compare the replicas of volume " + v.Name
 		if c.Damaged > 0 && t.Why == "" {
 			t.Why = fmt.Sprintf("%s were damaged or differed, and %s still differ", status.Bytes(int64(c.Damaged)),
@@ -148,7 +148,7 @@ func resyncTask(p *status.View, v *api.Volume, r api.Replica) api.Task {
 }
 
 // passTask describes a scrub or a verification. The argument verb is the command that starts it.
-func passTask(v *api.Volume, s *api.Scrub, verb string) api.Task {
+func passTask(p *status.View, v *api.Volume, s *api.Scrub, verb string) api.Task {
 	t := api.Task{Node: v.Primary, State: api.TaskState(s.State), Why: s.Error, Done: s.Done, Size: s.Size, Began: s.Began,
 		Ended: s.Ended}
 	if t.State != api.TaskRunning {
@@ -162,6 +162,10 @@ func passTask(v *api.Volume, s *api.Scrub, verb string) api.Task {
 	// The start is a time on the primary's clock, so the estimate ignores the first seconds.
 	if elapsed := time.Since(s.Began); elapsed > 5*time.Second && s.Done > 0 {
 		t.Rate = int64(float64(s.Done) / elapsed.Seconds())
+		// A pass skips holes, and it is unknown how many of them lie ahead.
+		if r := p.Leases[v.Primary].Report(v.UUID); r != nil && r.Allocated < s.Size/10*9 {
+			return t
+		}
 		left := min(float64(elapsed)*float64(s.Size-s.Done)/float64(s.Done), float64(365*24*time.Hour))
 		t.ETA = time.Duration(left).Round(time.Second)
 	}
