@@ -607,7 +607,13 @@ func (a *admin) dump() error {
 	if len(st.Targets) > 0 || discovery != "" {
 		a.print("default-driver iscsi\n\n" + discovery)
 	}
-	ts := slices.Clone(st.Targets)
+	ts := slices.DeleteFunc(slices.Clone(st.Targets), func(t api.Target) bool { // those of a check or a drill will be gone
+		if len(t.LUNs) != 1 || !strings.Contains(t.IQN, ".scratch-") {
+			return false
+		}
+		v := a.volume(t.LUNs[0].Volume)
+		return v != nil && v.Labels[api.LabelScratch] != ""
+	})
 	slices.SortFunc(ts, func(x, y api.Target) int { return x.TID - y.TID })
 	for _, t := range ts {
 		a.printf("<target %s>\n", t.IQN)

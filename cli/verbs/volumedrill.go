@@ -99,6 +99,8 @@ func (x *volumeDrill) prepare(c *cobra.Command, args []string) (err error) {
 		return flagUsage(c, "--for, --replicas and --node apply only to a new drill")
 	case !earlier && len(args) > 0:
 		return flagUsage(c, "VOLUME requires --verify or --discard, because a new drill creates a volume of its own")
+	case slices.Contains(args, "") || given("node") && len(x.nodes) == 0 || given("dir") && x.options.Dir == "":
+		return flagUsage(c, "VOLUME, --node and --dir must not be empty")
 	case x.length < 0:
 		return flagUsage(c, "--for must not be negative")
 	}

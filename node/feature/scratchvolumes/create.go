@@ -56,7 +56,8 @@ func (f *scratchVolumes) create(ctx context.Context, who api.Principal, q api.Sc
 	}
 	defaults, _ := policy.Defaults.Get(f.Host) // cluster defaults reports a malformed value
 	view := f.View(ctx)
-	replicas := cmp.Or(q.Replicas, len(q.Nodes), defaults.Replicas, min(status.MaxReplicas, len(view.Members.Storage())))
+	usable := slices.DeleteFunc(view.Members.Storage(), func(n string) bool { return !view.RunsStorage(n) || !view.Drained[n].IsZero() })
+	replicas := cmp.Or(q.Replicas, len(q.Nodes), max(1, min(cmp.Or(defaults.Replicas, status.MaxReplicas), len(usable))))
 
 	f.touch(id.UUID)
 	iqn, err := f.createTarget(ctx, id, view.Members.Name)
