@@ -96,7 +96,7 @@ logins. As with tgtd, existing sessions stay open. To close them, use
 				return usagef("", "portal takeover: invalid mode %q: must be none, rst or serve", args[2])
 			}
 			d, err := call(ctx, a, api.RouteSetPortalTakeover,
-api.OfPortal[api.PortalTakeover]{Node: args[0], Address: args[1], Body: api.PortalTakeover{Mode: args[2]}})
+				api.OfPortal[api.PortalTakeover]{Node: args[0], Address: args[1], Body: api.PortalTakeover{Mode: args[2]}})
 			if err != nil {
 				return err
 			}

@@ -37,7 +37,7 @@ func (a *app) shareCmd() *cobra.Command {
 	}
 	return a.group(&cobra.Command{Use: "share", Short: "Manage NFS and SMB shares and their users"}, a.shareCreateCmd(),
 		a.listVerb("list", "List the shares", listPrinter(a, api.RouteListShares, shareView())),
-show, edit, adopt, remove, a.shareUserCmd(), a.shareGroupCmd())
+		show, edit, adopt, remove, a.shareUserCmd(), a.shareGroupCmd())
 }
 
 func shareView() view[api.Share] {

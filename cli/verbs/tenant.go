@@ -146,9 +146,9 @@ tenant's other tokens stay valid, so you can switch to the new one and then run
 
 func (a *app) writeTenantToken(command, name, file string, request func(csr string) (api.TenantToken, error)) error {
 	t, err := createToken(command, name, file, func(csr string) (api.HostToken, error) {
-t, err := request(csr)
-return api.HostToken(t), err
-})
+		t, err := request(csr)
+		return api.HostToken(t), err
+	})
 	if err != nil {
 		return err
 	}

@@ -12,7 +12,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/ipc"
 )
 
-// KeyPrefix, followed by the index of a member, is the key of the setting with its ipc.NetworkPortals.
+// KeyPrefix precedes the index of a member in the key of the setting with its ipc.NetworkPortals.
 const KeyPrefix = "node.portals."
 
 // Key returns the key of the setting with the portals of a member.

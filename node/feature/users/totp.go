@@ -25,7 +25,7 @@ import (
 )
 
 const (
-	// SecretPrefix, followed by a user's name, is the setting with the secret of the second factor.
+	// SecretPrefix precedes a user's name in the key of the setting with the secret of the second factor.
 	SecretPrefix = settings.SealedPrefix + "totp."
 	secretSize   = 20 // bytes
 	stepSeconds  = 30
