@@ -45,7 +45,7 @@ func (d *Demo) Write(ctx context.Context) (*WriteResult, error) {
 		return nil, api.Errorf(api.CodeConflict, "clusteradm demo down",
 			"demo write: this demo was created by an older version and has no disk for the write test")
 	}
-	disk, err := openDisk(ctx, st.Scratch)
+	disk, err := openDisk(ctx, st.Scratch, st.Place)
 	if err != nil {
 		return nil, fmt.Errorf("demo write: %w", err)
 	}
@@ -69,15 +69,19 @@ func (d *Demo) Write(ctx context.Context) (*WriteResult, error) {
 		Pause: w.Record.LongestPause}, nil
 }
 
-// openDisk opens the LUN of a URL that lists one portal of each node, in the order of nodeNames.
-func openDisk(ctx context.Context, url string) (*scratch.Disk, error) {
+// openDisk opens the LUN of a URL that lists one portal of each node.
+func openDisk(ctx context.Context, url string, place listenConfig) (*scratch.Disk, error) {
 	paths, err := multipath.ParseURL(url)
 	if err != nil {
 		return nil, err
 	}
 	lun := api.Scratch{Target: paths[0].Target, LUN: int(paths[0].LUN), Initiator: "iqn.2026-11.io.blockhouse:demo-writer"}
-	for i, p := range paths[:min(len(paths), len(nodeNames))] {
-		lun.Portals = append(lun.Portals, api.ScratchPortal{Node: nodeNames[i], Address: p.Portal.String()})
+	for _, p := range paths {
+		for i, name := range nodeNames {
+			if p.Portal.Host == place.addr(i) {
+				lun.Portals = append(lun.Portals, api.ScratchPortal{Node: name, Address: p.Portal.String()})
+			}
+		}
 	}
 	return scratch.Open(ctx, lun)
 }
