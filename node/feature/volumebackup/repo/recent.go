@@ -73,30 +73,38 @@ func (r *Repository) Recent(ctx context.Context, s Selection) (c Catalog, _ erro
 	return c.ordered(), nil
 }
 
-// Relation selects the volumes that have one of some UUIDs as their UUID or identity, and those whose latest backup
-// has a name.
+// Relation selects the volumes that have one of some UUIDs as their UUID or identity, and those whose first or latest
+// backup has a name.
 type Relation struct {
 	Volumes []string `json:"volumes"`
 	Name    string   `json:"name"`
 }
 
-// Related returns all backups of the selected volumes. Of every other volume, it reads only one manifest.
+// Related returns all backups of the selected volumes. Of every other volume, it reads only the first and the
+// latest manifest.
 func (r *Repository) Related(ctx context.Context, to Relation) (Catalog, error) {
 	l, err := r.listing(ctx)
 	if err != nil {
 		return nil, err
 	}
-	latest := map[string]string{}
+	first, latest := map[string]string{}, map[string]string{}
 	for _, id := range l.manifests {
-		latest[volumeTag(id)] = id
+		tag := volumeTag(id)
+		first[tag], latest[tag] = cmp.Or(first[tag], id), id
 	}
-	samples, err := r.readEntries(ctx, l, slices.Collect(maps.Values(latest)), r.entry)
+	ends := l.where(func(id string) bool { return id == first[volumeTag(id)] || id == latest[volumeTag(id)] })
+	samples, err := r.readEntries(ctx, l, ends, r.entry)
 	if err != nil {
 		return nil, err
 	}
-	unrelated := map[string]bool{}
+	unrelated, volumeOf := map[string]bool{}, map[string]string{}
 	for _, e := range samples {
-		unrelated[volumeTag(e.ID)] = e.Volume.UUID != "" && e.Volume.Name != to.Name && !slices.Contains(to.Volumes, e.Volume.IdentityUUID())
+		tag, v := volumeTag(e.ID), e.Volume
+		other := v.UUID != "" && v.Name != to.Name && !slices.Contains(to.Volumes, v.IdentityUUID())
+		if earlier, seen := volumeOf[tag]; seen { // several volumes can share a tag
+			other = other && unrelated[tag] && earlier == v.UUID
+		}
+		unrelated[tag], volumeOf[tag] = other, v.UUID
 	}
 	for _, volume := range to.Volumes {
 		delete(unrelated, tagOf(volume))

@@ -169,9 +169,17 @@ func TestOneBackupOrSaveReadsFewManifests(t *testing.T) {
 	})
 
 	restored := h.backUp("restored", night(99), func(m *Manifest) { m.Volume.Identity.UUID = "b" })
-	h.reads("a list of one volume", 1+len(h.ids["b"])+1, func() {
+	h.reads("a list of one volume", 2+len(h.ids["b"])+1, func() {
 		if c, err := h.Related(ctx, Relation{Volumes: []string{"b"}}); err != nil || len(c) != len(h.ids["b"])+1 || c.Find(restored) == nil {
 			t.Errorf("got %d backups: %v", len(c), err)
 		}
 	})
+}
+
+func TestRelatedFindsARenamedVolumeByItsFormerName(t *testing.T) {
+	h := newHistory(t, 3)
+	h.backUp("a", night(3), func(m *Manifest) { m.Volume.Name = "renamed" })
+	if c, err := h.Related(t.Context(), Relation{Name: "a"}); err != nil || len(c) != len(h.ids["a"]) {
+		t.Errorf("got %d backups, want %d: %v", len(c), len(h.ids["a"]), err)
+	}
 }
