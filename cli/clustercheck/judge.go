@@ -82,7 +82,7 @@ func (j *judge) judgeNode(n *Node) {
 			"the storage worker of %s does not respond: %s", n.Name, setup.WorkerError)
 	}
 	if n.Drained && n.Storage {
-		j.note("%s is drained, so it got no scratch volume", n.Name)
+		j.note("%s is drained, so no scratch volume was tested on it", n.Name)
 	}
 }
 
@@ -223,7 +223,7 @@ func (j *judge) judgeVolume() {
 	}
 	for _, n := range j.Nodes {
 		remedy := "check that hosts reach the iSCSI port of " + n.Name + ", and read its log with journalctl -u clusterd"
-		if n.HandoverError != "" {
+		if n.HandoverError != "" && !n.Drained { // a drain during the check refuses the handover
 			report(HandoverFailed, []string{n.Name}, remedy, "the handover to %s failed: %s", n.Name, n.HandoverError)
 		} else if n.HandoverPause > worstPause {
 			report(HandoverSlow, []string{n.Name}, remedy, "the handover to %s paused I/O for %s", n.Name, Latency(n.HandoverPause))

@@ -142,7 +142,8 @@ func (j *judge) blame(links []Link, code Code, faulty func(Link) bool, remedy st
 
 // judgeChoiceOfNetwork reports whether the storage nodes share a faster network than the one that replication uses.
 func (j *judge) judgeChoiceOfNetwork() bool {
-	const remedy = "set listen.replica in clusterd.toml of each storage node to its address on that network, and restart one node at a time"
+	const remedy = "set listen.replica in clusterd.toml of each storage node to its address on that network; then, on one node at a time, " +
+		"run systemctl restart clusterd and clusteradm upgrade restart-workers NODE"
 	used := j.linksOn(api.CheckReplicationNetwork)
 	nodes, rate := endsOf(used), j.bestRate(api.CheckReplicationNetwork)
 	if rate == 0 {

@@ -107,7 +107,11 @@ func (c *check) status(ctx context.Context) (api.Status, error) {
 func (c *check) noteOffline(status api.Status) {
 	for _, s := range status.Nodes {
 		i := slices.IndexFunc(c.m.Nodes, func(n Node) bool { return n.Name == s.Name })
-		if i >= 0 && s.State != api.NodeOnline && s.State != api.NodeSuspect {
+		if i < 0 {
+			continue
+		}
+		c.m.Nodes[i].Drained = c.m.Nodes[i].Drained || s.Drained
+		if s.State != api.NodeOnline && s.State != api.NodeSuspect {
 			c.m.Nodes[i].NoResponse = "its state is " + string(s.State)
 		}
 	}
