@@ -32,6 +32,7 @@ var exemptions = map[string][]string{
 	"it ends in the Raft command of a restore in place; test/features covers it": {"POST /v1/recovery/{name}"},
 	"it needs the repository of another cluster; test/features covers it":        {"/v1/site-recovery"},
 	"it only measures; test/features covers it":                                  {"POST /v1/check"},
+	"it reaches only a volume of its own; test/features and test/cli cover it":   {"/v1/scratch"},
 	"it needs a cluster in an old format; test/e2e covers it":                    {"POST /v1/upgrade/migration"},
 	"the routes for single settings call the same code":                          {"POST /v1/volumes/{name}/settings"},
 	"it needs a cluster without volumes":                                         {"POST /v1/init", "POST /v1/volume-keys"},
