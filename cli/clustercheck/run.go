@@ -10,6 +10,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/env"
 )
 
 const (
@@ -152,19 +153,10 @@ func retry[R any](ctx context.Context, timeout time.Duration, request func(conte
 			!slices.Contains([]api.Code{api.CodeNoQuorum, api.CodeTimeout, api.CodeUnreachable}, api.AsError(err).Code) {
 			return r, err
 		}
-		if !sleep(ctx, time.Second) {
+		if (env.Real{}).Sleep(ctx, time.Second) != nil {
 			return r, ctx.Err()
 		}
 	}
-}
-
-// sleep waits for d, and reports whether ctx is still active.
-func sleep(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-ctx.Done():
-	case <-time.After(d):
-	}
-	return ctx.Err() == nil
 }
 
 func (c *check) step(ctx context.Context, q api.CheckStep) (api.CheckResult, error) {

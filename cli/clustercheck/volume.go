@@ -11,6 +11,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/cli/internal/scratch"
+	"github.com/blockhouse-san/blockhouse/internal/env"
 	"github.com/blockhouse-san/blockhouse/internal/volume/gauge"
 )
 
@@ -121,7 +122,7 @@ func (c *check) handOver(ctx context.Context, v *scratch.Volume, disk *scratch.D
 	// The second write has certainly begun after the call.
 	awaitWrites := func() {
 		before, _ := w.Progress()
-		for now := before; now.Writes < before.Writes+2 && sleep(writing, 5*time.Millisecond); {
+		for now := before; now.Writes < before.Writes+2 && (env.Real{}).Sleep(writing, 5*time.Millisecond) == nil; {
 			now, _ = w.Progress()
 		}
 	}

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/text/advice"
 )
 
 // maxListedNames is how many objects are listed by name when they share a problem.
@@ -104,12 +105,7 @@ func maskName(text, kind, name string) string {
 }
 
 // listNames lists the first few names and counts the rest.
-func listNames(names []string) string {
-	if n := len(names) - maxListedNames; n > 0 {
-		return fmt.Sprintf("%s and %d more", strings.Join(names[:maxListedNames], ", "), n)
-	}
-	return strings.Join(names, ", ")
-}
+func listNames(names []string) string { return advice.Abridge(names, maxListedNames) }
 
 // codeSuffix returns the text that status appends to a problem, so that a user can look up its
 // code.

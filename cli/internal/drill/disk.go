@@ -8,6 +8,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/block"
 	"github.com/blockhouse-san/blockhouse/cli/internal/scratch"
+	"github.com/blockhouse-san/blockhouse/internal/env"
 )
 
 // retryInterval is the rest after a failed login or command.
@@ -32,7 +33,7 @@ func (d *disk) login(ctx context.Context) (err error) {
 		if err == nil || ctx.Err() == nil { // the last attempt only knows that it was interrupted
 			err = failure
 		}
-		if !rest(ctx) {
+		if (env.Real{}).Sleep(ctx, retryInterval) != nil {
 			return err
 		}
 	}
@@ -42,15 +43,6 @@ func (d *disk) logout() {
 	if old := d.open.Swap(nil); old != nil {
 		_ = old.Close() // only flushed writes count
 	}
-}
-
-// rest waits for retryInterval, and reports whether ctx is still active.
-func rest(ctx context.Context) bool {
-	select {
-	case <-ctx.Done():
-	case <-time.After(retryInterval):
-	}
-	return ctx.Err() == nil
 }
 
 func (d *disk) node() string {

@@ -14,6 +14,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/cli/internal/scratch"
+	"github.com/blockhouse-san/blockhouse/internal/env"
 	"github.com/blockhouse-san/blockhouse/internal/text/advice"
 )
 
@@ -141,7 +142,7 @@ func (d *Drill) Write(ctx context.Context) error {
 	group, ctx := errgroup.WithContext(ctx)
 	d.writer.OnError = func(err error) error {
 		d.report.Printf("I/O error, which a host would have seen too: %v", err)
-		if rest(ctx) {
+		if (env.Real{}).Sleep(ctx, retryInterval) == nil {
 			_ = d.disk.login(ctx) // it fails only when ctx has ended
 		}
 		return nil
@@ -150,12 +151,7 @@ func (d *Drill) Write(ctx context.Context) error {
 	// The record is saved in the background, so that a slow local disk is not taken for a pause of the cluster.
 	group.Go(func() error {
 		var saved uint64
-		for {
-			select {
-			case <-ctx.Done():
-				return nil
-			case <-time.After(saveInterval):
-			}
+		for (env.Real{}).Sleep(ctx, saveInterval) == nil {
 			if r, _ := d.writer.Progress(); r.Writes != saved {
 				if err := d.save(); err != nil {
 					return err
@@ -163,6 +159,7 @@ func (d *Drill) Write(ctx context.Context) error {
 				saved = r.Writes
 			}
 		}
+		return nil
 	})
 	err := group.Wait()
 	if err == nil {

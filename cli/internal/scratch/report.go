@@ -6,6 +6,8 @@ import (
 	"sync"
 	"syscall"
 	"time"
+
+	"github.com/blockhouse-san/blockhouse/internal/env"
 )
 
 // waitReportInterval is the time between two messages about a pause that has not ended.
@@ -38,7 +40,7 @@ func (r Reporter) Run(ctx context.Context, w *Writer) error {
 	defer reporting.Wait()
 	defer cancel()
 	reporting.Go(func() {
-		for last := time.Now(); sleep(ctx, waitReportInterval); {
+		for last := time.Now(); (env.Real{}).Sleep(ctx, waitReportInterval) == nil; {
 			if record, waiting := w.Progress(); waiting >= MinPause {
 				r.Printf("%d writes acknowledged; the next write has been waiting for %s", record.Writes, waiting.Round(100*time.Millisecond))
 			} else if time.Since(last) >= r.Every {

@@ -11,6 +11,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/env"
 )
 
 const (
@@ -49,7 +50,7 @@ func Create(ctx context.Context, c *api.Client, q api.ScratchCreate) (*Volume, e
 }
 
 func (v *Volume) renew(ctx context.Context) {
-	for sleep(ctx, requestTimeout) {
+	for (env.Real{}).Sleep(ctx, requestTimeout) == nil {
 		attempt, cancel := context.WithTimeout(ctx, requestTimeout)
 		_, _ = api.Call(attempt, v.client, api.RouteRenewScratch, api.ByID{ID: v.UUID}) // the next attempt is early enough
 		cancel()
@@ -74,7 +75,7 @@ func Delete(ctx context.Context, c *api.Client, id string) error {
 		}
 		switch api.AsError(err).Code {
 		case api.CodeNoQuorum, api.CodeTimeout, api.CodeUnreachable:
-			if sleep(ctx, 250*time.Millisecond) {
+			if (env.Real{}).Sleep(ctx, 250*time.Millisecond) == nil {
 				continue
 			}
 		}
@@ -89,13 +90,4 @@ func deleteOnce(ctx context.Context, c *api.Client, id string) error {
 		return err
 	}
 	return nil
-}
-
-// sleep waits for d, and reports whether ctx is still active.
-func sleep(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-ctx.Done():
-	case <-time.After(d):
-	}
-	return ctx.Err() == nil
 }

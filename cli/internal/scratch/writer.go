@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/block"
+	"github.com/blockhouse-san/blockhouse/internal/env"
 )
 
 // MinPause is the shortest wait for the disk that counts as a pause.
@@ -93,7 +94,7 @@ func (w *Writer) Run(ctx context.Context) error {
 				return err
 			}
 		}
-		if !sleep(ctx, w.Interval) {
+		if (env.Real{}).Sleep(ctx, w.Interval) != nil {
 			return nil
 		}
 	}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/cli/internal/poll"
+	"github.com/blockhouse-san/blockhouse/internal/env"
 )
 
 const (
@@ -54,23 +55,13 @@ func once[R any](ctx context.Context, c Client, request api.Request[R]) (R, erro
 	return request.Send(ctx, c.API)
 }
 
-// sleep reports whether the time d has passed before ctx ended.
-func sleep(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-time.After(d):
-		return true
-	case <-ctx.Done():
-		return false
-	}
-}
-
 // keepAlive sends the result of request at intervals, until stop is called. It ignores errors,
 // because the data requests report those that matter.
 func (c Client) keepAlive(ctx context.Context, request func() api.Request[api.Done]) (stop func()) {
 	ctx, cancel := context.WithCancel(ctx)
 	var wg sync.WaitGroup
 	wg.Go(func() {
-		for sleep(ctx, keepAliveInterval) {
+		for (env.Real{}).Sleep(ctx, keepAliveInterval) == nil {
 			_, _ = once(ctx, c, request())
 		}
 	})

@@ -9,6 +9,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/env"
 	"github.com/blockhouse-san/blockhouse/internal/volume/diskimage"
 	"github.com/blockhouse-san/blockhouse/internal/volume/sparse"
 )
@@ -80,7 +81,7 @@ func (m *Import) send(ctx context.Context, p []byte, off int64) error {
 		if m.OnPause != nil {
 			m.paused.Do(m.OnPause)
 		}
-		if !sleep(ctx, spacePause) {
+		if (env.Real{}).Sleep(ctx, spacePause) != nil {
 			return err
 		}
 	}
