@@ -49,6 +49,11 @@ func OfVolume(v *storage.Volume) (ID, bool) {
 	if v == nil || v.Labels[api.LabelScratch] == "" {
 		return ID{}, false
 	}
+	return createdAs(v)
+}
+
+// createdAs is OfVolume without the test of the label.
+func createdAs(v *storage.Volume) (ID, bool) {
 	id, ok := parse(v.Request)
 	return id, ok && id.UUID == v.Config.UUID
 }
@@ -61,8 +66,8 @@ func Is(v *storage.Volume) bool {
 
 // WasCreated reports whether v was created as a scratch volume. It may have become an ordinary volume since.
 func WasCreated(v *storage.Volume) bool {
-	id, ok := parse(v.Request)
-	return ok && id.UUID == v.Config.UUID
+	_, ok := createdAs(v)
+	return ok
 }
 
 // OfTarget returns the ID of t, and reports whether t is the target of a scratch volume and has no other
