@@ -99,6 +99,7 @@ func (a Assessment) isIntact(node string) bool {
 
 func (d Data) wasComplete() bool { return !d.isNew && d.Freshness != Unfilled }
 
+// isReadable reports whether the replica is open on a healthy disk, and was once complete.
 func (d Data) isReadable() bool { return d.Reported && !d.DiskFailing && d.wasComplete() }
 
 // newer reports whether d is known to have more recent data than o.
@@ -156,9 +157,6 @@ func (a Assessment) MayHaveData(node string) bool {
 	overruled := forced != nil && d.since == forced.Epoch
 	return d.Freshness != Unfilled && (overruled || a.config.RolledBack() || d.wasComplete())
 }
-
-// IsReadable reports whether the replica on node is open on a healthy disk, and was once complete.
-func (a Assessment) IsReadable(node string) bool { return a.Data(node).isReadable() }
 
 // Best returns the running node that has the newest replica on a healthy disk, or "" if there is none.
 func (a Assessment) Best() (best string) {
