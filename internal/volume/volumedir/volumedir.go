@@ -13,6 +13,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"golang.org/x/sys/unix"
@@ -24,7 +25,6 @@ const (
 	identityFile = "identity"         // in the volume directory
 	acceptFile   = "accept"           // in the volume directory; an operator creates it
 	recordFile   = "storage-dir.json" // in the data directory
-	hadDiskFile  = "had-data-disk"    // in the data directory; see LostItsDisk
 )
 
 // ErrUnmounted means that the filesystem that held the volume directory is not mounted.
@@ -44,6 +44,8 @@ type record struct {
 	Path     string `json:"path"`
 	Mount    string `json:"mount"`
 	Identity string `json:"identity"`
+	// OwnDisk is set if the directory is neither on the root filesystem nor on that of the data directory.
+	OwnDisk bool `json:"own_disk,omitempty"`
 }
 
 // Check returns an error that matches ErrUnmounted if replicas would go to the wrong filesystem. It
@@ -57,9 +59,6 @@ func (d Dir) Check() error {
 // concurrent.
 func (d Dir) Claim() error {
 	was, now, err := d.inspect()
-	if err == nil {
-		err = d.recordDisk()
-	}
 	if err != nil || was == now && !d.accepted() {
 		return err
 	}
@@ -95,12 +94,12 @@ func (d Dir) Previous() string {
 // Forget removes the identity of the directory and its record, so that the node accepts any directory.
 func (d Dir) Forget() error {
 	return errors.Join(os.RemoveAll(filepath.Join(d.DataDir, recordFile)), os.RemoveAll(filepath.Join(d.Path, identityFile)),
-		os.RemoveAll(filepath.Join(d.Path, acceptFile)), os.RemoveAll(filepath.Join(d.DataDir, hadDiskFile)))
+		os.RemoveAll(filepath.Join(d.Path, acceptFile)))
 }
 
 // IsOwnFile reports whether this package uses a file of that name, in the volume directory or the data directory.
 func IsOwnFile(name string) bool {
-	return name == identityFile || name == acceptFile || name == recordFile || name == hadDiskFile
+	return name == identityFile || name == acceptFile || name == recordFile
 }
 
 func (d Dir) accepted() bool {
@@ -128,16 +127,46 @@ func (d Dir) inspect() (was, now record, err error) {
 		was = record{}
 	}
 	b, _ = os.ReadFile(filepath.Join(d.Path, identityFile)) // a new disk has none
-	now = record{Path: d.Path, Mount: mount, Identity: strings.TrimSpace(string(b))}
+	now = record{Path: d.Path, Mount: mount, Identity: strings.TrimSpace(string(b)), OwnDisk: d.isOwnDisk(mount, dataMount)}
 	if was.Path == d.Path && isBelow(was.Mount, mount) && now.Identity != was.Identity && !d.accepted() {
 		return was, now, fmt.Errorf("%w: %s was on the filesystem at %s, and is now on the one at %s; mount the disk or "+
 			"its replacement, or to store replicas on %[4]s: touch %s", ErrUnmounted, d.Path, was.Mount, mount,
+			filepath.Join(d.Path, acceptFile))
+	}
+	// A bind mount of an empty mount point keeps its place, and a mistaken storage.dir has another path.
+	if was.OwnDisk && !now.OwnDisk && now.Identity != was.Identity && !d.accepted() && (was.Path == d.Path || !d.hasReplicas()) {
+		return was, now, fmt.Errorf("%w: the replicas were on a disk of their own at %s, but %s is on the system disk; mount the "+
+			"disk or correct storage.dir, or to store replicas on the system disk: touch %s", ErrUnmounted, was.Path, d.Path,
 			filepath.Join(d.Path, acceptFile))
 	}
 	if mount == dataMount {
 		now = record{}
 	}
 	return was, now, nil
+}
+
+// hasReplicas reports whether the directory has the data of a replica, which an operator may have moved there.
+func (d Dir) hasReplicas() bool {
+	entries, _ := os.ReadDir(d.Path) // an unreadable directory has no usable replica
+	return slices.ContainsFunc(entries, func(e fs.DirEntry) bool { return strings.HasSuffix(e.Name(), ".img") })
+}
+
+// isOwnDisk reports whether the filesystem at mount is neither the root filesystem nor the one at dataMount.
+func (d Dir) isOwnDisk(mount, dataMount string) bool {
+	deviceOf := d.deviceOf
+	if deviceOf == nil {
+		deviceOf = device
+	}
+	own, err := deviceOf(mount)
+	data, dataErr := deviceOf(dataMount)
+	root, rootErr := deviceOf("/")
+	return errors.Join(err, dataErr, rootErr) == nil && own != data && own != root
+}
+
+func device(path string) (uint64, error) {
+	var st unix.Stat_t
+	err := unix.Stat(path, &st)
+	return st.Dev, err
 }
 
 // isBelow reports whether path is inside dir and not dir itself.

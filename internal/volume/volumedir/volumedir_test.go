@@ -22,6 +22,12 @@ func newMachine(t *testing.T) *machine {
 		}
 		return "/", nil
 	}
+	m.deviceOf = func(path string) (uint64, error) {
+		if path == "/" || m.mounted == "bind" { // a bind mount of a directory on the root filesystem
+			return 1, nil
+		}
+		return 2, nil
+	}
 	m.mount("root")
 	return m
 }
@@ -67,6 +73,34 @@ func TestUnmountedDisk(t *testing.T) {
 	m.expect("a disk again", nil)
 	m.mount("root")
 	m.expect("the acceptance does not last", ErrUnmounted)
+}
+
+func TestDirectoryFallsBackToTheSystemDisk(t *testing.T) {
+	m := newMachine(t)
+	m.mount("bind")
+	m.expect("a bind mount that has always been on the system disk", nil)
+	m.mount("a")
+	m.expect("the first disk", nil)
+	m.mount("bind")
+	m.expect("a bind mount of the disk's empty mount point", ErrUnmounted)
+	m.mount("root")
+	m.Path = t.TempDir()
+	m.expect("another path on the system disk", ErrUnmounted)
+	if err := os.WriteFile(filepath.Join(m.Path, acceptFile), nil, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	m.expect("an operator accepts the system disk", nil)
+}
+
+func TestReplicasAreMovedToAnotherPathOnTheSystemDisk(t *testing.T) {
+	m := newMachine(t)
+	m.mount("a")
+	m.expect("the first disk", nil)
+	m.Path, m.mounted = t.TempDir(), "root"
+	if err := os.WriteFile(filepath.Join(m.Path, "volume.img"), nil, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	m.expect("the new path has a replica", nil)
 }
 
 func TestDirectoryIsCopied(t *testing.T) {

@@ -111,10 +111,9 @@ func (w *worker) openReplica(ctx context.Context, want *desired, rec *fsmstorage
 // no trace of it. If any of its data, metadata or snapshots are left, an operator must decide.
 func (w *worker) isAbsent(rec *fsmstorage.Volume, node string) bool {
 	id, files := rec.Config.UUID, w.files()
-	dir := volumedir.Dir{Path: files.dir, DataDir: w.cfg.DataDir}
 	return rec.Store == "" && rec.Made(node) &&
 		isMissing(files.storePath(id)) && isMissing(files.replicaPath(id)) && isMissing(files.snapshotPath(id)) &&
-		dir.Check() == nil && !dir.LostItsDisk() && unix.Access(files.dir, unix.W_OK) == nil
+		volumedir.Dir{Path: files.dir, DataDir: w.cfg.DataDir}.Check() == nil && unix.Access(files.dir, unix.W_OK) == nil
 }
 
 // maxConcurrentOpens is how many local replicas are opened concurrently. Each waits for the disk several
