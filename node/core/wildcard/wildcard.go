@@ -26,36 +26,17 @@ func Of(v machines.View, r *members.Record) (out []ipc.NetworkPortal) {
 	return out
 }
 
-// All returns the recorded portals of all members, by name.
-func All(v machines.View) map[string][]ipc.NetworkPortal {
-	out := map[string][]ipc.NetworkPortal{}
-	for _, r := range v.Members.State().List() {
-		if portals := Of(v, &r); len(portals) > 0 {
-			out[r.Name] = portals
-		}
-	}
-	return out
+// OnSecondNetwork returns the portals of a member at its address on the cluster's second network. Its other portals
+// may be on a network that must not carry storage traffic, such as the management network.
+func OnSecondNetwork(v machines.View, r *members.Record) []netip.AddrPort {
+	return at(Of(v, r), r.Addresses.Alt)
 }
 
-// OnSharedNetworks returns those portals of a node whose subnet contains a portal of another node. It omits an address
-// that several nodes have, such as that of a container bridge.
-func OnSharedNetworks(all map[string][]ipc.NetworkPortal, node string) (out []netip.AddrPort) {
-	for _, own := range all[node] {
-		subnet, err := netip.ParsePrefix(own.Prefix)
-		if err != nil {
-			continue
-		}
-		shared, repeated := false, false
-		for name, portals := range all {
-			for _, x := range portals {
-				if other, err := netip.ParsePrefix(x.Prefix); err == nil && name != node {
-					shared = shared || subnet.Contains(other.Addr())
-					repeated = repeated || subnet.Addr() == other.Addr()
-				}
-			}
-		}
-		if shared && !repeated {
-			out = append(out, netip.AddrPortFrom(subnet.Addr(), own.Port))
+func at(portals []ipc.NetworkPortal, address string) (out []netip.AddrPort) {
+	want, _ := netip.ParseAddr(address) // no portal has the zero value
+	for _, x := range portals {
+		if p, err := netip.ParsePrefix(x.Prefix); err == nil && p.Addr() == want {
+			out = append(out, netip.AddrPortFrom(want, x.Port))
 		}
 	}
 	return out

@@ -7,19 +7,13 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/ipc"
 )
 
-func TestOnSharedNetworks(t *testing.T) {
+func TestOnlyThePortalsOfTheGivenAddressAreSelected(t *testing.T) {
 	t.Parallel()
-	portals := func(prefixes ...string) (out []ipc.NetworkPortal) {
-		for _, p := range prefixes {
-			out = append(out, ipc.NetworkPortal{Prefix: p, Port: 3260})
+	portals := []ipc.NetworkPortal{{Prefix: "10.0.0.1/24", Port: 3260}, {Prefix: "10.0.1.1/24", Port: 3260},
+		{Prefix: "10.0.1.1/24", Port: 3261}, {Prefix: "198.51.100.1/24", Port: 3260}}
+	for address, want := range map[string]string{"10.0.1.1": "[10.0.1.1:3260 10.0.1.1:3261]", "10.0.1.2": "[]", "": "[]"} {
+		if got := fmt.Sprint(at(portals, address)); got != want {
+			t.Errorf("the portals at %q are %s, want %s", address, got, want)
 		}
-		return out
-	}
-	all := map[string][]ipc.NetworkPortal{
-		"n1": portals("10.0.0.1/24", "10.0.1.1/24", "172.17.0.1/16", "192.168.122.1/24"),
-		"n2": portals("10.0.0.2/24", "10.0.1.2/24", "172.17.0.1/16"),
-	}
-	if got, want := fmt.Sprint(OnSharedNetworks(all, "n1")), "[10.0.0.1:3260 10.0.1.1:3260]"; got != want {
-		t.Errorf("the portals of n1 are %s, want %s", got, want)
 	}
 }

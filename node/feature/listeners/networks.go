@@ -31,7 +31,15 @@ import (
 // maxPortals limits the setting on a node with very many interfaces.
 const maxPortals = 256
 
-func workerState(v machines.View) any { return wildcard.All(v) }
+func workerState(v machines.View) any {
+	out := map[string][]ipc.NetworkPortal{}
+	for _, r := range v.Members.State().List() {
+		if portals := wildcard.Of(v, &r); len(portals) > 0 {
+			out[r.Name] = portals
+		}
+	}
+	return out
+}
 
 // link is a network interface.
 type link struct {

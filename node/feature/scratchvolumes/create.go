@@ -81,15 +81,15 @@ func (f *scratchVolumes) create(ctx context.Context, who api.Principal, q api.Sc
 	return out, nil
 }
 
-// portals returns the portals of all storage nodes. Like a host with multipath, a client needs a path on each network.
+// portals returns the portals of all storage nodes. Like a host with multipath, a client needs a path on each of the
+// cluster's networks.
 func portals(v machines.View) (out []api.ScratchPortal) {
-	recorded := wildcard.All(v)
 	for _, r := range v.Members.State().List() {
 		if !r.Roles.Storage || r.Status == members.Left {
 			continue
 		}
 		addresses := r.LoginAddresses()
-		for _, p := range wildcard.OnSharedNetworks(recorded, r.Name) {
+		for _, p := range wildcard.OnSecondNetwork(v, &r) {
 			if !slices.Contains(addresses, p.String()) {
 				addresses = append(addresses, p.String())
 			}
