@@ -32,6 +32,14 @@ type statusQuery struct {
 	Plug   string `json:"plug"`
 }
 
+// plannedQuery is a statusQuery with the nodes that may run its method, in order of preference.
+type plannedQuery struct {
+	statusQuery
+	executors []string
+	// unusable is set if the devices of the method admit no executor.
+	unusable bool
+}
+
 var routeDeviceStatus = func() api.Endpoint[statusQuery, api.FenceDeviceStatus] {
 	r := httpapi.NodeRoute[statusQuery, api.FenceDeviceStatus]("POST", "/v1/cluster/fence-device-status", api.ForMembers)
 	r.Format, r.Feature = clusterformat.ClusterCheck, "the check of a cluster"
@@ -42,23 +50,9 @@ var routeDeviceStatus = func() api.Endpoint[statusQuery, api.FenceDeviceStatus] 
 // on a node that could also fence with that device. A device gets one action at a time, because many power switches
 // allow only one login. DeviceStatuses works only on the leader.
 func (fe *Fences) DeviceStatuses(ctx context.Context) ([]api.FenceDeviceStatus, error) {
-	var nodes []members.Record
-	fe.Cluster().Read(func(v machines.View) { nodes = v.Members.State().List() })
-	byDevice := map[string][]statusQuery{}
-	for _, n := range nodes {
-		var ways fencing.Ways
-		fe.Cluster().Read(func(v machines.View) { ways = v.Fencing.Ways(n.Name) })
-		for _, w := range ways.Ways {
-			steps, err := fe.Fencer.Steps(ctx, fencing.Attempt{Node: n.Name, Device: w.Name})
-			if err != nil {
-				return nil, err
-			}
-			for _, s := range steps {
-				if !slices.ContainsFunc(byDevice[s.Device], func(q statusQuery) bool { return q.Node == n.Name && q.Plug == s.Plug }) {
-					byDevice[s.Device] = append(byDevice[s.Device], statusQuery{n.Name, w.Name, s.Device, s.Plug})
-				}
-			}
-		}
+	byDevice, err := fe.planQueries(ctx)
+	if err != nil {
+		return nil, err
 	}
 	var out []api.FenceDeviceStatus
 	var mu sync.Mutex
@@ -69,7 +63,7 @@ func (fe *Fences) DeviceStatuses(ctx context.Context) ([]api.FenceDeviceStatus, 
 			for _, q := range queries {
 				s := api.FenceDeviceStatus{Skipped: "the device took too long for the other nodes"}
 				if fe.Clock.Now() < end {
-					s = fe.queryDevice(ctx, q, nodes)
+					s = fe.queryDevice(ctx, q)
 				}
 				s.Device, s.Node, s.Plug = q.Device, q.Node, q.Plug
 				mu.Lock()
@@ -85,31 +79,68 @@ func (fe *Fences) DeviceStatuses(ctx context.Context) ([]api.FenceDeviceStatus, 
 	return out, nil
 }
 
+// planQueries returns the queries of each device.
+func (fe *Fences) planQueries(ctx context.Context) (map[string][]plannedQuery, error) {
+	var nodes []members.Record
+	fe.Cluster().Read(func(v machines.View) { nodes = v.Members.State().List() })
+	var candidates []plan.Candidate
+	for _, r := range nodes {
+		if r.Status != members.Left {
+			candidates = append(candidates, plan.Candidate{Node: r.Name, Leader: r.Name == fe.Self().Node})
+		}
+	}
+	byDevice := map[string][]plannedQuery{}
+	for _, n := range nodes {
+		var ways fencing.Ways
+		fe.Cluster().Read(func(v machines.View) { ways = v.Fencing.Ways(n.Name) })
+		for _, w := range ways.Ways {
+			steps, err := fe.Fencer.Steps(ctx, fencing.Attempt{Node: n.Name, Device: w.Name})
+			if err != nil {
+				return nil, err
+			}
+			addQueries(byDevice, n.Name, plan.Planned{Name: w.Name, Steps: steps}, candidates)
+		}
+	}
+	return byDevice, nil
+}
+
+// addQueries adds a query for each plug of a node's method, unless another method has led to the same one.
+func addQueries(byDevice map[string][]plannedQuery, node string, method plan.Planned, candidates []plan.Candidate) {
+	executors := method.Executors(node, candidates)
+	for _, s := range method.Steps {
+		q := plannedQuery{statusQuery{node, method.Name, s.Device, s.Plug}, executors, len(executors) == 0 && len(s.Executors) > 0}
+		if !slices.ContainsFunc(byDevice[s.Device], func(o plannedQuery) bool {
+			return o.Node == node && o.Plug == s.Plug && o.unusable == q.unusable
+		}) {
+			byDevice[s.Device] = append(byDevice[s.Device], q)
+		}
+	}
+}
+
 // queryDevice chooses the node that runs the status action, and returns its result.
-func (fe *Fences) queryDevice(ctx context.Context, q statusQuery, nodes []members.Record) (s api.FenceDeviceStatus) {
-	d, _ := fe.Fencer.Device(q.Device)
-	if !slices.Contains(d.Actions, string(agent.Status)) {
+func (fe *Fences) queryDevice(ctx context.Context, q plannedQuery) (s api.FenceDeviceStatus) {
+	if q.unusable {
+		return api.FenceDeviceStatus{Error: "no other member may use all devices of its method " + q.Method + ", and a node cannot fence itself"}
+	}
+	if d, _ := fe.Fencer.Device(q.Device); !slices.Contains(d.Actions, string(agent.Status)) {
 		return api.FenceDeviceStatus{Skipped: "its agent has no status action"}
 	}
 	leases := fe.Table.Leases()
-	executors := slices.DeleteFunc(slices.Clone(nodes), func(r members.Record) bool {
-		return r.Name == q.Node || r.Status == members.Left || len(d.Executors) > 0 && !slices.Contains(d.Executors, r.Name)
-	})
-	if len(executors) == 0 && len(d.Executors) > 0 {
-		return api.FenceDeviceStatus{Error: "no other member may use the device, and a node cannot fence itself"}
-	}
-	executors = slices.DeleteFunc(executors, func(r members.Record) bool { return leases[r.Name].Left <= 0 })
-	if len(executors) == 0 {
+	i := slices.IndexFunc(q.executors, func(node string) bool { return leases[node].Left > 0 })
+	if i < 0 {
 		return api.FenceDeviceStatus{Skipped: "no other node that may use the device is online"}
 	}
-	by, err := fe.Self().Node, error(nil)
-	if slices.ContainsFunc(executors, func(r members.Record) bool { return r.Name == by }) {
-		s, err = fe.runStatus(ctx, q)
+	by, err := q.executors[i], error(nil)
+	if by == fe.Self().Node {
+		s, err = fe.runStatus(ctx, q.statusQuery)
 	} else {
-		by = executors[0].Name
-		s, err = fe.requestStatus(ctx, by, q)
+		s, err = fe.requestStatus(ctx, by, q.statusQuery)
 	}
-	if err != nil {
+	switch {
+	case err == nil:
+	case api.AsError(err).Code == api.CodeUnreachable, api.AsError(err).Code == api.CodeTimeout: // the check names that node
+		s = api.FenceDeviceStatus{Skipped: by + " did not respond: " + api.AsError(err).Message}
+	default:
 		s = api.FenceDeviceStatus{Error: "the agent did not run: " + api.AsError(err).Message}
 	}
 	s.By = by
