@@ -47,6 +47,7 @@ func Judge(m *Measurements) Verdict {
 	j.judgeSystemDisks()
 	j.judgeLinks()
 	j.judgeFenceDevices()
+	j.judgeDrains()
 	j.judgeVolume()
 	if len(m.Uses) > 0 && !slices.ContainsFunc(m.Nodes, func(n Node) bool { return n.Host }) {
 		j.note("no node has the host role, so no packages or modules were checked")
@@ -195,6 +196,15 @@ func (j *judge) judgeFenceDevices() {
 		case s.Skipped != "" && !slices.Contains(j.Notes, note):
 			j.Notes = append(j.Notes, note)
 		}
+	}
+}
+
+// judgeDrains keeps a check from passing if it could not test any volume.
+func (j *judge) judgeDrains() {
+	storage := slices.DeleteFunc(slices.Clone(j.Nodes), func(n Node) bool { return !n.Storage })
+	if j.Volume == nil && len(storage) > 0 && !slices.ContainsFunc(storage, func(n Node) bool { return !n.Drained }) {
+		j.add(VolumeFailed, nil, "run clusteradm node undrain NODE, and repeat the check",
+			"no scratch volume was tested, because all storage nodes are drained")
 	}
 }
 

@@ -146,6 +146,10 @@ func TestEachFaultIsNamedAlone(t *testing.T) {
 		{"a device that only its victim may use", 3, func(m *Measurements) {
 			m.Fence = []api.FenceDeviceStatus{{Device: "bmc", Node: "n3", Error: "no other member may use the device"}}
 		}, "fence.failed n3", ""},
+		{"all nodes drained", 3, func(m *Measurements) {
+			eachNode(m, func(n *Node) { n.Drained = true })
+			m.Volume = nil
+		}, "volume.failed ", ""},
 		{"wrong plug", 3, func(m *Measurements) { m.Fence = []api.FenceDeviceStatus{{Device: "pdu", Node: "n3", Off: true}} }, "fence.wrong-plug n3", ""},
 
 		{"symptoms without a cause", 3, disturb, "volume.failed ; volume.slow ; handover.slow n1; handover.failed n2", ""},
