@@ -179,7 +179,11 @@ func (x *volumeDrill) finishDrill(ctx context.Context, d *drill.Drill) error {
 	}
 	if r.Lost == 0 && !x.keep {
 		// Ctrl-C also ends a program that reads the output, such as tee. The result must not vanish with the volume.
-		x.options.Print("None of %d flushed writes was lost. Erasing %s.", r.Writes, r.Volume)
+		verdict := fmt.Sprintf("None of %d flushed writes was lost.", r.Writes)
+		if r.Writes == 0 {
+			verdict = "No write was flushed, so the drill proves nothing."
+		}
+		x.options.Print("%s Erasing %s.", verdict, r.Volume)
 		err = d.Delete(ctx)
 		r.Kept = err != nil
 		if r.Kept && api.AsError(err).Code != api.CodeRefused {

@@ -28,6 +28,7 @@ const (
 	saveInterval   = 50 * time.Millisecond
 	reportInterval = 10 * time.Second
 	lookupTimeout  = 2 * time.Second
+	lookupInterval = 3 * time.Second
 	maxPauses      = 100
 )
 
@@ -137,7 +138,7 @@ func (d *Drill) Close() {
 // Volume returns the description of the volume at the start of the drill.
 func (d *Drill) Volume() api.Scratch { return d.disk.lun }
 
-// Write writes until ctx ends. It returns an error only if it cannot save the record.
+// Write writes until ctx ends. It returns an error only if it cannot save the record, or if the volume is gone.
 func (d *Drill) Write(ctx context.Context) error {
 	group, ctx := errgroup.WithContext(ctx)
 	d.writer.OnError = func(err error) error {
@@ -147,26 +148,25 @@ func (d *Drill) Write(ctx context.Context) error {
 		}
 		return nil
 	}
-	group.Go(func() error { return d.report.Run(ctx, &d.writer) })
-	// The record is saved in the background, so that a slow local disk is not taken for a pause of the cluster.
-	group.Go(func() error {
-		var saved uint64
-		for (env.Real{}).Sleep(ctx, saveInterval) == nil {
-			if r, _ := d.writer.Progress(); r.Writes != saved {
-				if err := d.save(); err != nil {
-					return err
-				}
-				saved = r.Writes
-			}
-		}
-		return nil
-	})
-	err := group.Wait()
-	if err == nil {
-		err = d.save()
+	group.Go(func() error { return d.Remains(d.report.Run(ctx, &d.writer)) })
+	group.Go(func() error { return d.watchVolume(ctx) })
+	group.Go(func() error { return d.keepSaving(ctx) })
+	if err := group.Wait(); err != nil {
+		return err
 	}
-	if err != nil {
-		return d.Remains(err)
+	return d.Remains(d.save())
+}
+
+// keepSaving saves the record in the background, so that a slow local disk is not taken for a pause of the cluster.
+func (d *Drill) keepSaving(ctx context.Context) error {
+	var saved uint64
+	for (env.Real{}).Sleep(ctx, saveInterval) == nil {
+		if r, _ := d.writer.Progress(); r.Writes != saved {
+			if err := d.save(); err != nil {
+				return d.Remains(err)
+			}
+			saved = r.Writes
+		}
 	}
 	return nil
 }
@@ -226,7 +226,22 @@ func (d *Drill) isGone(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
 	defer cancel()
 	_, err := api.Call(ctx, d.client, api.RouteGetVolume, api.ByName{Name: d.Volume().UUID})
-	return err != nil && api.AsError(err).Code == api.CodeNotFound
+	if err == nil || api.AsError(err).Code != api.CodeNotFound {
+		return false
+	}
+	status, err := api.Call(ctx, d.client, api.RouteGetStatus, api.None{})
+	// A node without a leader responds from its own state, which may not have the volume yet.
+	return err == nil && !status.Stale && !slices.ContainsFunc(status.Volumes, func(v api.Volume) bool { return v.UUID == d.Volume().UUID })
+}
+
+// watchVolume returns an error when the writer waits for a volume that no longer exists, or nil when ctx ends.
+func (d *Drill) watchVolume(ctx context.Context) error {
+	for (env.Real{}).Sleep(ctx, lookupInterval) == nil {
+		if _, waiting := d.writer.Progress(); waiting > lookupInterval && d.isGone(ctx) {
+			return d.goneError()
+		}
+	}
+	return nil
 }
 
 func (d *Drill) goneError() error {
@@ -235,8 +250,11 @@ func (d *Drill) goneError() error {
 		"volume drill: the cluster has no volume %s, so it was either discarded or lost", name)
 }
 
-// Remains adds to an error that the volume and the record of the drill still exist.
+// Remains adds to an error that the volume and the record of the drill still exist. It returns nil if err is nil.
 func (d *Drill) Remains(err error) error {
+	if err == nil {
+		return nil
+	}
 	e, name := api.AsError(err), d.Volume().Name
 	return api.Errorf(e.Code, advice.Run("volume drill %s --verify", name), "volume drill: %s; the volume %s remains", e.Message, name)
 }
