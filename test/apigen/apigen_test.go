@@ -11,7 +11,7 @@ import (
 
 var update = flag.Bool("update", false, "rewrite the generated files")
 
-func generate(t *testing.T) (openAPI, typeScript []byte) {
+func generate(t *testing.T) (m *model, openAPI []byte) {
 	t.Helper()
 	m, err := newModel("../../api", api.Routes)
 	if err != nil {
@@ -20,12 +20,13 @@ func generate(t *testing.T) (openAPI, typeScript []byte) {
 	if openAPI, err = m.openAPI(); err != nil {
 		t.Fatal(err)
 	}
-	return openAPI, m.typeScript()
+	return m, openAPI
 }
 
 func TestGeneratedFilesAreCurrent(t *testing.T) {
-	openAPI, typeScript := generate(t)
-	for path, want := range map[string][]byte{"../../api/openapi.json": openAPI, "../../webui/app/api.gen.ts": typeScript} {
+	m, openAPI := generate(t)
+	for path, want := range map[string][]byte{"../../api/openapi.json": openAPI, "../../webui/app/api.gen.ts": m.typeScript(),
+		"../../webui/app/paths.gen.ts": m.paths()} {
 		if *update {
 			if err := os.WriteFile(path, want, 0o644); err != nil {
 				t.Fatal(err)

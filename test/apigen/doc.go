@@ -1,5 +1,5 @@
-// Package apigen generates api/openapi.json and webui/app/api.gen.ts from api.Routes, and from the
-// types and comments of package api. Its test checks that both files are current, and rewrites them
+// Package apigen generates api/openapi.json and webui/app/*.gen.ts from api.Routes, and from the
+// types and comments of package api. Its test checks that these files are current, and rewrites them
 // with this command:
 //
 //	go test ./test/apigen -update

@@ -62,7 +62,7 @@ type operation struct {
 	request, response *shape
 }
 
-// model is the description of the API from which both files are written.
+// model is the description of the API from which the files are written.
 type model struct {
 	*source
 	operations  []operation

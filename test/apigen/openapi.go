@@ -64,11 +64,8 @@ func (m *model) openAPI() ([]byte, error) {
 }
 
 func (m *model) operation(o operation) object {
-	words := word.FindAllString(strings.TrimPrefix(pathParameter.ReplaceAllString(o.Path, "by/$1"), "/v1"), -1)
-	id := strings.ToLower(o.Method)
-	for _, w := range words {
-		id += strings.ToUpper(w[:1]) + w[1:]
-	}
+	words := wordsOf(o.Path)
+	id := camelCase(strings.ToLower(o.Method), words)
 	content := object{"text/plain": object{"schema": object{"type": "string"}}}
 	binary := object{"application/octet-stream": object{"schema": object{"type": "string", "format": "binary"}}}
 	switch {

@@ -50,7 +50,7 @@ func fill(v reflect.Value) {
 // TestOpenAPIDescribesTheRoutes validates the document, and then checks an empty and a complete body
 // of each request and response against its schema.
 func TestOpenAPIDescribesTheRoutes(t *testing.T) {
-	generated, _ := generate(t)
+	_, generated := generate(t)
 	doc, err := openapi3.NewLoader().LoadFromData(generated)
 	if err != nil {
 		t.Fatal(err)

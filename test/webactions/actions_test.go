@@ -58,7 +58,7 @@ func runScript(t *testing.T, name string) []byte {
 	}
 	bundle := filepath.Join(t.TempDir(), "bundle.mjs")
 	build := exec.CommandContext(t.Context(), "go", "tool", "-modfile=tools/go.mod", "esbuild", "--bundle",
-		"--platform=node", "--format=esm", "--outfile="+bundle, "test/webactions/testdata/"+name)
+		"--platform=node", "--format=esm", "--keep-names", "--outfile="+bundle, "test/webactions/testdata/"+name)
 	build.Dir = root
 	if out, err := build.CombinedOutput(); err != nil {
 		t.Fatalf("bundle %s: %v\n%s", name, err, out)

@@ -2,8 +2,8 @@
 // this file, so it does not import the actions themselves.
 
 import type * as api from "../api.gen";
+import * as apiPath from "../paths.gen";
 import type { Action } from "./action";
-import { route } from "./define";
 import type * as actions from "./index";
 import { sizeText } from "./parse";
 
@@ -40,18 +40,18 @@ function named(label: string, make: Make<{ name: string }>, rest?: Partial<Form>
 }
 
 /** reading returns a function like named for actions that need the document of their object. */
-function reading<T>(list: string) {
+function reading<T>(path: (name: string) => string) {
   return (label: string, make: Make<T>, rest?: Partial<Form>): Form => ({
     label,
     operands: 1,
-    open: async ({ act, get, args: [name, second] }) => make(act, await get(list + route`/${name}`), second),
+    open: async ({ act, get, args: [name, second] }) => make(act, await get(path(name)), second),
     ...rest,
   });
 }
 
-const onVolume = reading<api.Volume>("/v1/volumes");
-const onFilesystem = reading<api.ManagedFilesystem>("/v1/managed-filesystems");
-const onSchedule = reading<api.Schedule>("/v1/schedules");
+const onVolume = reading<api.Volume>(apiPath.volumesByName);
+const onFilesystem = reading<api.ManagedFilesystem>(apiPath.managedFilesystemsByName);
+const onSchedule = reading<api.Schedule>(apiPath.schedulesByName);
 
 /** find returns the first item of a list that passes the test. */
 async function find<T>({ get }: Context, path: string, test: (item: T) => boolean): Promise<T | undefined> {
@@ -66,8 +66,8 @@ function found<T>(item: T | undefined): T {
 /** fenceOf returns the pending fence of a node, or else its last fence, whose reset can still be confirmed. */
 async function fenceOf(context: Context, node: string): Promise<Pick<api.Fence, "node" | "epoch">> {
   const own = (fence: Pick<api.Fence, "node" | "epoch">) => fence.node === node;
-  const history = "/v1/fence/history?q=event%3Dfenced&sort=-index";
-  return found((await find(context, "/v1/fence", own)) ?? (await find(context, history, own)));
+  const history = `${apiPath.fenceHistory}?q=event%3Dfenced&sort=-index`;
+  return found((await find(context, apiPath.fence, own)) ?? (await find(context, history, own)));
 }
 
 /** recoveryForm returns the form that continues a volume from the source in --from. */
@@ -76,14 +76,14 @@ async function recoveryForm({ act, get, args: [name], flags }: Parameters<Form["
   const [repository, id] = from.split("/");
   if (id)
     return as ? act.restoreBackup({ repository, id }) : act.restoreBackupInPlace({ repository, id, volume: name });
-  const { items, volume } = await get<api.RecoverySources>(`${route`/v1/recovery/${name}`}?skip_backups=1`);
+  const { items, volume } = await get<api.RecoverySources>(`${apiPath.recoveryByName(name)}?skip_backups=1`);
   const source = found(items?.find((item) => item.from === from));
   const step = as ? source.copy_step : source.step;
   if (step === "adopt") return act.adoptVolume({ name: volume, uuid: from });
   if (step === "undelete") return act.undeleteVolume({ name: volume, uuid: from });
   if (step === "exchange") return act.recoverFromSpareCopy({ volume, from });
   if (source.kind !== "replica") throw new Error(source.obstacle ?? "this source needs the command line");
-  const record = await get<api.Volume>(route`/v1/volumes/${volume}`);
+  const record = await get<api.Volume>(apiPath.volumesByName(volume));
   const action = step === "choose" ? act.chooseReplica(record) : act.forcePromote(record);
   return { ...action, fields: action.fields.map((f) => (f.name === "node" ? { ...f, initial: from } : f)) };
 }
@@ -116,13 +116,13 @@ export const forms: Record<string, Form | Form[] | undefined> = {
   "cluster rebalance": {
     label: "Rebalance",
     operands: 0,
-    open: async ({ act, get }) => act.rebalance(await get("/v1/rebalance/plan")),
+    open: async ({ act, get }) => act.rebalance(await get(apiPath.rebalancePlan)),
   },
   "credential renew": {
     label: "Renew",
     operands: 1,
     open: async (c) =>
-      c.act.renewCredential(found(await find<api.Credential>(c, "/v1/credentials", ({ id }) => id === c.args[0]))),
+      c.act.renewCredential(found(await find<api.Credential>(c, apiPath.credentials, ({ id }) => id === c.args[0]))),
   },
   "disk detach": {
     label: "Detach the disk",
@@ -169,14 +169,14 @@ export const forms: Record<string, Form | Form[] | undefined> = {
   "schedule run": onSchedule("Run now", (a, schedule) => a.runSchedule(schedule)),
   "schedule stop": onSchedule("Stop the run", (a, schedule) => a.stopSchedule(schedule)),
   "service freeze": named("Unfreeze", (a, service) => a.freezeService({ ...service, frozen: true }), { needs: "off" }),
-  "service move": reading<api.Service>("/v1/services")("Move the service", (a, s) => a.moveService(s), {
+  "service move": reading<api.Service>(apiPath.servicesByName)("Move the service", (a, s) => a.moveService(s), {
     field: "node",
   }),
   "service restart": named("Restart the service", (a, service) => a.restartService(service)),
   "service start": named("Start the service", (a, service) => a.startService(service)),
   "service stop": named("Stop the service", (a, service) => a.stopService(service)),
   "service unlock": { label: "Unlock services", operands: 0, open: ({ act }) => act.lockServices(false) },
-  "share edit": reading<api.Share>("/v1/shares")("Edit the share", (a, share) => a.editShare(share), {
+  "share edit": reading<api.Share>(apiPath.sharesByName)("Edit the share", (a, share) => a.editShare(share), {
     flags: ["quota", "convert"],
   }),
   "snapshot quota": onVolume("Set the quota", (a, volume) => a.setSnapshotQuota(volume, { quota: 0 }), {
@@ -185,7 +185,8 @@ export const forms: Record<string, Form | Form[] | undefined> = {
   "snapshot remove": {
     label: "Remove the snapshot",
     operands: 2,
-    open: async ({ act, get, args }) => act.removeSnapshot(await get(route`/v1/snapshots/${args[0]}/${args[1]}`)),
+    open: async ({ act, get, args }) =>
+      act.removeSnapshot(await get(apiPath.snapshotsByVolumeByName(args[0], args[1]))),
   },
   "token create": { label: "Add a node", operands: 0, flags: ["roles"], open: ({ act }) => act.addNode() },
   "volume accept": onVolume("Accept the volume", (a, volume) => a.acceptVolume(volume)),

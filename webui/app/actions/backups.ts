@@ -2,9 +2,10 @@
 
 import type * as api from "../api.gen";
 import { APIError } from "../data/client";
+import * as apiPath from "../paths.gen";
 import type { Action, Field, Values } from "./action";
 import { batch } from "./batch";
-import { args, define, del, post, route } from "./define";
+import { args, define, del, post } from "./define";
 import {
   encryptField,
   type Named,
@@ -145,7 +146,7 @@ export function addRepository(): Action {
       const { flags, body } = givenSettings(fields, v);
       return {
         args: withFlags("backup repository add", [v.name, v.location], flags),
-        request: post<api.RepositoryAdd>("/v1/backup-repositories", { name: v.name, location: v.location, ...body }),
+        request: post<api.RepositoryAdd>(apiPath.backupRepositories, { name: v.name, location: v.location, ...body }),
       };
     },
     outcome: (v, { created }) => `${created ? "The new, empty" : "The existing"} repository ${v.name} was added.`,
@@ -158,7 +159,7 @@ export function editRepository(old: api.Repository): Action {
     noun: "repository",
     name: old.name,
     command: "backup repository edit",
-    path: route`/v1/backup-repositories/${old.name}`,
+    path: apiPath.backupRepositoriesByName(old.name),
     description:
       "Move the backups before you change the location. Another S3 server or proxy needs the keys again. The passphrase cannot change.",
     role: "admin",
@@ -177,7 +178,7 @@ export function removeRepository({ name }: Named): Action {
     confirm: { word: name, warning: "If the repository is encrypted, you need its passphrase to add it again." },
     steps: () => ({
       args: args("backup repository remove", [name]),
-      request: del(route`/v1/backup-repositories/${name}`),
+      request: del(apiPath.backupRepositoriesByName(name)),
     }),
     outcome: () => `Repository ${name} was removed.`,
   });
@@ -219,7 +220,7 @@ export function createBackup({
         verify: !!v.verify,
         rate: v.rate,
       }),
-      request: post<api.BackupCreate>(route`/v1/backup-repositories/${v.repository}/backups`, {
+      request: post<api.BackupCreate>(apiPath.backupRepositoriesByNameBackups(v.repository), {
         volume: volume ?? v.volume,
         snapshot,
         full: !!v.full,
@@ -242,7 +243,7 @@ export function verifyBackup(b: Backup): Action {
     fields: [rateField],
     steps: (v) => ({
       args: args("backup verify", [b.repository, b.id], { rate: v.rate }),
-      request: post<api.BackupVerify>(route`/v1/backup-repositories/${b.repository}/backups/${b.id}/verify`, {
+      request: post<api.BackupVerify>(apiPath.backupRepositoriesByNameBackupsByIdVerify(b.repository, b.id), {
         rate: parseSize(v.rate),
         request_id: "",
       }),
@@ -287,7 +288,7 @@ export function restoreBackup(b: Backup): Action {
         tenant: v.tenant,
         rate: v.rate,
       }),
-      request: post<api.BackupRestore>(route`/v1/backup-repositories/${b.repository}/backups/${b.id}/restore`, {
+      request: post<api.BackupRestore>(apiPath.backupRepositoriesByNameBackupsByIdRestore(b.repository, b.id), {
         volume: v.name,
         replicas: Number(v.replicas),
         encrypted: !!v.encrypt,
@@ -347,7 +348,7 @@ export function restoreBackupInPlace(b: Backup): Action {
         rate: v.rate,
       }),
       request: post<api.BackupRestoreInPlace>(
-        route`/v1/backup-repositories/${b.repository}/backups/${b.id}/restore-in-place`,
+        apiPath.backupRepositoriesByNameBackupsByIdRestoreInPlace(b.repository, b.id),
         {
           volume: v.volume,
           replicas: Number(v.replicas),
@@ -377,7 +378,7 @@ export function removeBackup(b: Backup): Action {
     confirm: { word: b.id, warning: "The backup is deleted permanently." },
     steps: (v) => ({
       args: args("backup remove", [b.repository, b.id], { dependents: !!v.dependents, "other-cluster": !!v.other }),
-      request: post<api.BackupRemove>(route`/v1/backup-repositories/${b.repository}/backups/${b.id}/remove`, {
+      request: post<api.BackupRemove>(apiPath.backupRepositoriesByNameBackupsByIdRemove(b.repository, b.id), {
         dependents: !!v.dependents,
         other_cluster: !!v.other,
       }),
@@ -406,7 +407,7 @@ function untilDeleted(b: Backup): Action {
             });
           }
           await new Promise((resolve) => setTimeout(resolve, 250));
-          job = await send<api.BackupJob>({ method: "GET", path: route`/v1/backup-jobs/${job.id}` });
+          job = await send<api.BackupJob>({ method: "GET", path: apiPath.backupJobsById(job.id) });
         }
         if (job.state === "failed" || job.state === "stopped") throw new Error(job.why || "its job was stopped");
         return { warning } as never;
@@ -443,7 +444,7 @@ export function stopBackupJob({ id }: Pick<api.BackupJob, "id">): Action {
     label: "Stop",
     description: "The job's incomplete backup or volume is deleted.",
     role: "operator",
-    steps: () => ({ args: args("backup job stop", [id]), request: post(route`/v1/backup-jobs/${id}/stop`) }),
+    steps: () => ({ args: args("backup job stop", [id]), request: post(apiPath.backupJobsByIdStop(id)) }),
     outcome: () => "The job is stopping.",
   });
 }

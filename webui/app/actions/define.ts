@@ -36,11 +36,6 @@ export function args(command: string, operands: string[] = [], flags: Flags = {}
   return [...command.split(" "), ...rest];
 }
 
-/** route is a template tag that escapes each substituted value as one segment of a path. */
-export function route(parts: TemplateStringsArray, ...segments: (string | number)[]): string {
-  return parts.reduce((path, part, i) => path + encodeURIComponent(segments[i - 1]) + part);
-}
-
 /** post returns a POST request. A body whose request_id is "" gets an ID when it is sent. */
 export function post<T>(path: string, body?: T): Request {
   return { method: "POST", path, body };

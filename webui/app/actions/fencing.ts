@@ -1,8 +1,9 @@
 // The actions of fencing.
 
 import type * as api from "../api.gen";
+import * as apiPath from "../paths.gen";
 import type { Action, Outcome } from "./action";
-import { args, define, del, post, route } from "./define";
+import { args, define, del, post } from "./define";
 import { choices, type Named, nameField, reasonField } from "./fields";
 import { checkDuration, checkPairs, cut, durationText, lines, pairsText, parseDuration, parsePairs } from "./parse";
 
@@ -21,7 +22,7 @@ export function confirmFence(fence: Pick<api.Fence, "node" | "epoch">): Action {
     },
     steps: (v) => ({
       args: args("fence_manual", [fence.node], { reason: v.reason }),
-      request: post<api.FenceAck>("/v1/fence/ack", {
+      request: post<api.FenceAck>(apiPath.fenceAck, {
         node: fence.node,
         epoch: fence.epoch,
         reason: v.reason,
@@ -41,7 +42,7 @@ export function fenceNode(node: Pick<api.Node, "name" | "incarnation">, cost = "
       "The cluster evicts the node and fences it like a failed node. For planned maintenance, drain the node instead.",
     role: "admin",
     subject: {
-      path: route`/v1/nodes/${node.name}`,
+      path: apiPath.nodesByName(node.name),
       same: (now: api.Node) => now.incarnation === node.incarnation,
       change: `node ${node.name} has rejoined the cluster`,
     },
@@ -53,7 +54,7 @@ export function fenceNode(node: Pick<api.Node, "name" | "incarnation">, cost = "
     confirm: { word: node.name, warning: `Everything that runs on the node is stopped. ${cost}`.trim() },
     steps: (v) => ({
       args: args("fence run", [node.name], { confirm: node.name, reason: v.reason, "keep-out": !!v.keep_out }),
-      request: post<api.FenceRun>("/v1/fence/run", {
+      request: post<api.FenceRun>(apiPath.fenceRun, {
         node: node.name,
         reason: v.reason,
         confirm: v.confirm,
@@ -84,7 +85,7 @@ export function testFence(node: Named): Action {
     role: "admin",
     steps: () => ({
       args: args("fence test", [node.name]),
-      request: post<api.FenceTest>("/v1/fence/test", { node: node.name }),
+      request: post<api.FenceTest>(apiPath.fenceTest, { node: node.name }),
     }),
     outcome: (_, tested) => deviceResults(tested, `All fence methods of ${node.name} passed the test.`),
   });
@@ -100,7 +101,7 @@ export function unfenceNode(node: Named): Action {
     role: "admin",
     steps: () => ({
       args: args("fence unfence", [node.name]),
-      request: post<api.Unfence>("/v1/fence/unfence", { node: node.name }),
+      request: post<api.Unfence>(apiPath.fenceUnfence, { node: node.name }),
     }),
     outcome: (_, tested) => deviceResults(tested, `Node ${node.name} may use the storage.`),
   });
@@ -163,7 +164,7 @@ export function setFenceDevice(old?: api.FenceDevice): Action {
         kind: "multi",
         advanced: true,
         initial: old?.executors?.join(","),
-        source: { path: "/v1/nodes", option: (n: Named) => ({ value: n.name, label: n.name }) },
+        source: { path: apiPath.nodes, option: (n: Named) => ({ value: n.name, label: n.name }) },
       },
       {
         name: "timeout",
@@ -192,7 +193,7 @@ export function setFenceDevice(old?: api.FenceDevice): Action {
         timeout: v.timeout,
         replace: !!old,
       }),
-      request: post<api.FenceDeviceSet>("/v1/fence/devices", {
+      request: post<api.FenceDeviceSet>(apiPath.fenceDevices, {
         name: old?.name ?? v.name,
         agent: v.agent,
         params: { ...parsePairs(v.params), ...(v.password ? { password: v.password } : {}) },
@@ -216,7 +217,7 @@ export function removeFenceDevice(device: Named): Action {
     confirm: { word: device.name, warning: "The options and the password of the device are lost." },
     steps: () => ({
       args: args("fence device rm", [device.name]),
-      request: del(route`/v1/fence/devices/${device.name}`),
+      request: del(apiPath.fenceDevicesByName(device.name)),
     }),
     outcome: () => `Fence device ${device.name} was removed.`,
   });
@@ -269,7 +270,7 @@ export function setFenceMethods(node: string, old?: api.FenceMethods): Action {
     ],
     steps: (v) => ({
       args: args(v.methods ? "fence method set" : "fence method clear", [node, ...lines(v.methods)], { off: !!v.off }),
-      request: post<api.FenceMethods>("/v1/fence/methods", {
+      request: post<api.FenceMethods>(apiPath.fenceMethods, {
         node,
         methods: lines(v.methods).map(parseMethod),
         off: !!v.off,

@@ -1,8 +1,8 @@
 // Fields and lists of choices that several actions share.
 
 import type { Node, Volume } from "../api.gen";
+import * as apiPath from "../paths.gen";
 import type { Field, Option, Source, Subject } from "./action";
-import { route } from "./define";
 import { checkPairs, checkSize, lines, pairsText, parsePairs } from "./parse";
 
 /** Named is any object that the API identifies by its name. */
@@ -23,7 +23,7 @@ export function namesOf(path: string): Source {
 /** volumesExcept returns the source for the volumes that are neither internal nor excluded. */
 export function volumesExcept(...excluded: string[]): Source {
   return {
-    path: "/v1/volumes?q=internal%3Dfalse&fields=name",
+    path: `${apiPath.volumes}?q=internal%3Dfalse&fields=name`,
     watch: true,
     option: ({ name }: Named) => (excluded.includes(name) ? undefined : { value: name, label: name }),
   };
@@ -31,14 +31,14 @@ export function volumesExcept(...excluded: string[]): Source {
 
 /** targetNames is the source for the IQNs of all targets. */
 export const targetNames: Source = {
-  path: "/v1/targets?fields=iqn",
+  path: `${apiPath.targets}?fields=iqn`,
   option: (t: { iqn: string }) => ({ value: t.iqn, label: t.iqn }),
 };
 
 /** nodesWith returns the source for the nodes that have a role, without the excluded nodes. */
 export function nodesWith(role: string, excluded: string[] = []): Source {
   return {
-    path: "/v1/nodes",
+    path: apiPath.nodes,
     option: (n: Node) =>
       n.roles?.includes(role) && !excluded.includes(n.name)
         ? { value: n.name, label: n.state === "online" ? n.name : `${n.name} (${n.state})` }
@@ -153,7 +153,7 @@ export const rateField: Field = {
 /** sameVolume returns the subject of an action on a volume. */
 export function sameVolume({ name, uuid }: Pick<Volume, "name" | "uuid">): Subject {
   return {
-    path: route`/v1/volumes/${name}`,
+    path: apiPath.volumesByName(name),
     same: (now: Volume) => now.uuid === uuid,
     change: `another volume has taken the name ${name}`,
   };
@@ -177,6 +177,6 @@ export const repositoryField: Field = {
   label: "Repository",
   kind: "select",
   required: true,
-  source: namesOf("/v1/backup-repositories"),
+  source: namesOf(apiPath.backupRepositories),
   help: "You can add repositories on the Backups page.",
 };

@@ -1,8 +1,9 @@
 // The actions on shared GFS2 filesystems.
 
 import type * as api from "../api.gen";
+import * as apiPath from "../paths.gen";
 import type { Action, Field, Subject } from "./action";
-import { args, define, del, post, route } from "./define";
+import { args, define, del, post } from "./define";
 import { type Named, nameField, nodesWith, replicasOr, sizeField } from "./fields";
 import { checkPath, parseSize, sizeText, words } from "./parse";
 import { volumesWithUse } from "./usage";
@@ -10,7 +11,7 @@ import { volumesWithUse } from "./usage";
 /** sameFilesystem compares the device, whose path has the WWID of the volume. It is empty without a volume. */
 function sameFilesystem({ name, device }: api.ManagedFilesystem): Subject {
   return {
-    path: route`/v1/managed-filesystems/${name}`,
+    path: apiPath.managedFilesystemsByName(name),
     same: (now: api.ManagedFilesystem) => !now.device || now.device === device,
     change: `filesystem ${name} has got another volume`,
   };
@@ -54,7 +55,7 @@ export function createFilesystem(): Action {
         replicas: v.replicas,
         options: v.options !== "noatime" && [v.options],
       }),
-      request: post<api.FilesystemCreate>("/v1/managed-filesystems", {
+      request: post<api.FilesystemCreate>(apiPath.managedFilesystems, {
         name: v.name,
         size: parseSize(v.size),
         mount: v.mount,
@@ -82,7 +83,7 @@ export function adoptFilesystem(): Action {
         hosts: v.hosts,
         options: v.options !== "noatime" && [v.options],
       }),
-      request: post<api.FilesystemAdopt>(route`/v1/managed-filesystems/${v.name}/adopt`, {
+      request: post<api.FilesystemAdopt>(apiPath.managedFilesystemsByNameAdopt(v.name), {
         mount: v.mount,
         mount_options: v.options,
         hosts: words(v.hosts),
@@ -103,7 +104,7 @@ export function resumeFilesystem({ name }: Named): Action {
     confirm: { word: name, warning: "If the error is still there, it crashes the hosts that mount the filesystem." },
     steps: () => ({
       args: args("fs resume", [name]),
-      request: post<api.FilesystemResume>("/v1/filesystem-resume", { name }),
+      request: post<api.FilesystemResume>(apiPath.filesystemResume, { name }),
     }),
     outcome: () => `Filesystem ${name} is in service again.`,
   });
@@ -120,7 +121,7 @@ export function growFilesystem(fs: api.ManagedFilesystem): Action {
     fields: [{ ...sizeField, label: "New size", initial: sizeText(fs.volume_size) }],
     steps: (v) => ({
       args: args("fs grow", [fs.name], { size: v.size }),
-      request: post<api.FilesystemGrow>(route`/v1/managed-filesystems/${fs.name}/grow`, { size: parseSize(v.size) }),
+      request: post<api.FilesystemGrow>(apiPath.managedFilesystemsByNameGrow(fs.name), { size: parseSize(v.size) }),
     }),
     outcome: (v) => `Filesystem ${fs.name} is ${parseSize(v.size) === fs.volume_size ? "not resized" : "growing"}.`,
   });
@@ -138,7 +139,7 @@ export function mountFilesystem(fs: api.ManagedFilesystem): Action {
     fields: [{ name: "node", label: "Node", kind: "select", required: true, source: nodesWith("host", mounted) }],
     steps: (v) => ({
       args: args("fs host add", [fs.name, v.node]),
-      request: post<api.FilesystemHostChange>(route`/v1/managed-filesystems/${fs.name}/hosts`, { add: v.node }),
+      request: post<api.FilesystemHostChange>(apiPath.managedFilesystemsByNameHosts(fs.name), { add: v.node }),
     }),
     outcome: (v) => `Node ${v.node} is mounting filesystem ${fs.name}.`,
   });
@@ -157,7 +158,7 @@ export function unmountFilesystem(fs: Named, node: string): Action {
     danger: true,
     steps: () => ({
       args: args("fs host remove", [fs.name, node]),
-      request: post<api.FilesystemHostChange>(route`/v1/managed-filesystems/${fs.name}/hosts`, { remove: node }),
+      request: post<api.FilesystemHostChange>(apiPath.managedFilesystemsByNameHosts(fs.name), { remove: node }),
     }),
     outcome: () => `Node ${node} is unmounting filesystem ${fs.name}.`,
   });
@@ -168,7 +169,7 @@ const unmountPolls = 60;
 
 /** removeFilesystem unmounts a filesystem on all hosts and then deletes it. */
 export function removeFilesystem(fs: api.ManagedFilesystem): Action {
-  const path = route`/v1/managed-filesystems/${fs.name}`;
+  const path = apiPath.managedFilesystemsByName(fs.name);
   return {
     title: `Remove filesystem ${fs.name}`,
     label: "Remove",

@@ -1,9 +1,10 @@
 // The actions on hosts, their disks and credentials.
 
 import type * as api from "../api.gen";
+import * as apiPath from "../paths.gen";
 import { type Action, type Field, type Output, quote, type Values } from "./action";
 import { newKeyRequest } from "./csr";
-import { args, type Definition, define, del, post, route, type Step } from "./define";
+import { args, type Definition, define, del, post, type Step } from "./define";
 import { choices, encryptField, type Named, namesOf, optionalReplicasField, sizeField, volumesExcept } from "./fields";
 import { hostSteps } from "./hoststeps";
 import { checkLongDuration, checkPath, isInitiatorName, parseDuration, parseNetwork, words } from "./parse";
@@ -15,7 +16,7 @@ import { createVolumeStep, integrityField } from "./volumes";
 function tokenStep(name: string, volumes: string[]): Step {
   return {
     args: args("host token create", [name, `${name}.token`], { volume: volumes }),
-    request: post<api.HostCreate>("/v1/hosts", { name, csr: "", volumes: volumes.length > 0 ? volumes : undefined }),
+    request: post<api.HostCreate>(apiPath.hosts, { name, csr: "", volumes: volumes.length > 0 ? volumes : undefined }),
   };
 }
 
@@ -115,7 +116,7 @@ function diskFields(context: DiskContext, method: DiskMethod, created?: Map<stri
     {
       ...hostField,
       initial: context.host,
-      source: namesOf("/v1/hosts"),
+      source: namesOf(apiPath.hosts),
       check: (text, v) =>
         method === "token" && context.nodes?.includes(text)
           ? `${text} is a node, which needs no token. Create a volume, and run clusteradm disk attach on ${text}.`
@@ -184,7 +185,7 @@ function diskByToken(context: DiskContext): Action {
       if (known?.restricted) {
         steps.push({
           args: args("host set", [v.host], { "add-volume": volume }),
-          request: post<api.HostSet>(route`/v1/hosts/${v.host}`, { add_volumes: [volume] }),
+          request: post<api.HostSet>(apiPath.hostsByName(v.host), { add_volumes: [volume] }),
         });
       }
       // A restricted host keeps its volumes. Any other token is limited to the disks that the host needs.
@@ -223,7 +224,7 @@ function diskByScript(context: DiskContext): Action {
       ...volumeSteps(v),
       {
         args: args("disk attach", [diskVolume(v)], { print: v.host }),
-        request: post<api.DiskAttach>("/v1/disks", { volume: diskVolume(v), host: v.host }),
+        request: post<api.DiskAttach>(apiPath.disks, { volume: diskVolume(v), host: v.host }),
       },
     ],
     outcome(v, grant) {
@@ -307,7 +308,7 @@ function diskByTarget(context: DiskContext): Action {
         const body = request.body as { target?: string };
         if (body.target) return send({ ...request, body: { ...body, target: created.get(name) ?? name } });
         const response = await send<api.Target>(request);
-        if (request.path === "/v1/targets") created.set(name, response.iqn);
+        if (request.path === apiPath.targets) created.set(name, response.iqn);
         return response as never;
       }),
   };
@@ -370,7 +371,7 @@ export function setHostVolumes(host: api.Host): Action {
     ],
     steps: (v) => ({
       args: args("host set", [host.name], { "any-volume": !!v.any, volume: words(v.volumes) }),
-      request: post<api.HostSet>(route`/v1/hosts/${host.name}`, { any_volume: !!v.any, volumes: words(v.volumes) }),
+      request: post<api.HostSet>(apiPath.hostsByName(host.name), { any_volume: !!v.any, volumes: words(v.volumes) }),
     }),
     outcome: () => `The allowed volumes of host ${host.name} were saved.`,
   });
@@ -385,7 +386,7 @@ export function removeHost(host: Named): Action {
     role: "admin",
     danger: true,
     confirm: { word: host.name, warning: "The token of the host is revoked." },
-    steps: () => ({ args: args("host remove", [host.name]), request: del(route`/v1/hosts/${host.name}`) }),
+    steps: () => ({ args: args("host remove", [host.name]), request: del(apiPath.hostsByName(host.name)) }),
     outcome: () => `Host ${host.name} was removed.`,
   });
 }
@@ -405,7 +406,7 @@ export function detachDisk(disk: Pick<api.Disk, "volume" | "host">): Action {
     },
     steps: () => ({
       args: args("disk detach", [disk.volume], { host: disk.host }),
-      request: del(route`/v1/disks/${disk.volume}/${disk.host}`),
+      request: del(apiPath.disksByVolumeByHost(disk.volume, disk.host)),
     }),
     outcome: () => `Volume ${disk.volume} was detached from host ${disk.host}.`,
   });
@@ -431,7 +432,7 @@ export function renewCredential(credential: api.Credential): Action {
     ],
     steps: (v) => ({
       args: args("credential renew", [credential.id], { valid: v.valid }),
-      request: post<api.CredentialRenew>(route`/v1/credentials/${credential.id}/renew`, {
+      request: post<api.CredentialRenew>(apiPath.credentialsByIdRenew(credential.id), {
         valid_for_ns: parseDuration(v.valid),
       }),
     }),
@@ -457,7 +458,7 @@ export function revokeCredential(credential: api.Credential): Action {
     },
     steps: () => ({
       args: args("credential revoke", [credential.id]),
-      request: del(route`/v1/credentials/${credential.id}`),
+      request: del(apiPath.credentialsById(credential.id)),
     }),
     outcome: () => "The credential was revoked.",
   });

@@ -1,8 +1,9 @@
 // The actions on nodes, their portals and the placement of replicas.
 
 import type * as api from "../api.gen";
+import * as apiPath from "../paths.gen";
 import type { Action, Output } from "./action";
-import { args, define, del, post, route } from "./define";
+import { args, define, del, post } from "./define";
 import { choices, labelChange, labelsField, type Named } from "./fields";
 import { between, checkDuration, cut, durationText, parseDuration, words } from "./parse";
 
@@ -36,7 +37,7 @@ export function addNode(): Action {
     ],
     steps: (v) => ({
       args: args("token create", [], { uses: v.uses, ttl: v.ttl, roles: v.roles }),
-      request: post<api.TokenCreate>("/v1/tokens", {
+      request: post<api.TokenCreate>(apiPath.tokens, {
         uses: Number(v.uses),
         ttl_ns: parseDuration(v.ttl),
         roles: words(v.roles),
@@ -68,7 +69,7 @@ export function drainNode(node: Named): Action {
     role: "operator",
     steps: () => ({
       args: args("node drain", [node.name]),
-      request: post<api.NodeDrainSet>(route`/v1/nodes/${node.name}/drain`, { on: true }),
+      request: post<api.NodeDrainSet>(apiPath.nodesByNameDrain(node.name), { on: true }),
     }),
     outcome: () => `Node ${node.name} is being drained. Stop it only when its own page says that this is safe.`,
   });
@@ -83,7 +84,7 @@ export function undrainNode(node: Named): Action {
     role: "operator",
     steps: () => ({
       args: args("node undrain", [node.name]),
-      request: post<api.NodeDrainSet>(route`/v1/nodes/${node.name}/drain`, { on: false }),
+      request: post<api.NodeDrainSet>(apiPath.nodesByNameDrain(node.name), { on: false }),
     }),
     outcome: () => `Node ${node.name} is no longer drained.`,
   });
@@ -99,7 +100,7 @@ export function evacuateNode(node: Named): Action {
     role: "operator",
     steps: () => ({
       args: args("node evacuate", [node.name], { "no-wait": true }),
-      request: post(route`/v1/nodes/${node.name}/evacuation`),
+      request: post(apiPath.nodesByNameEvacuation(node.name)),
     }),
     outcome(_, { moves }) {
       const message = `Node ${node.name} is being evacuated. The Tasks page shows the progress.`;
@@ -125,7 +126,7 @@ export function standbyNode(node: Named & { standby?: boolean }): Action {
     role: "operator",
     steps: () => ({
       args: args("node standby", [node.name], { off: !on }),
-      request: post<api.NodeStandby>(route`/v1/nodes/${node.name}/standby`, { on }),
+      request: post<api.NodeStandby>(apiPath.nodesByNameStandby(node.name), { on }),
     }),
     outcome: () => (on ? `Node ${node.name} is in standby.` : `Node ${node.name} can run services again.`),
   });
@@ -144,7 +145,7 @@ export function labelNode(node: api.Node): Action {
       const { operands, set, remove } = labelChange(node.labels, v.labels);
       return {
         args: args("node label", [node.name, ...operands], { remove }),
-        request: post<api.NodeLabels>(route`/v1/nodes/${node.name}/labels`, { set, remove }),
+        request: post<api.NodeLabels>(apiPath.nodesByNameLabels(node.name), { set, remove }),
       };
     },
     outcome: () => `The labels of node ${node.name} were saved.`,
@@ -171,7 +172,7 @@ export function replaceNode(node: Named): Action {
     confirm: { word: node.name, warning: "The cluster no longer admits the old machine, and gives up its replicas." },
     steps: (v) => ({
       args: args("node replace", [node.name], { "give-up": words(v.give_up).join(",") }),
-      request: post<api.NodeReplace>(route`/v1/nodes/${node.name}/replace`, { give_up: words(v.give_up) }),
+      request: post<api.NodeReplace>(apiPath.nodesByNameReplace(node.name), { give_up: words(v.give_up) }),
     }),
     outcome: (_, { token, notes }) => ({
       message: `Node ${node.name} was removed. The new machine can join now.`,
@@ -194,7 +195,7 @@ export function removeNode(node: Named): Action {
       warning:
         "The cluster no longer admits the node. Its disk still has the cluster's keys, so erase the disk or rotate the keys.",
     },
-    steps: () => ({ args: args("node remove", [node.name]), request: del(route`/v1/nodes/${node.name}`) }),
+    steps: () => ({ args: args("node remove", [node.name]), request: del(apiPath.nodesByName(node.name)) }),
     outcome: () => `Node ${node.name} was removed.`,
   });
 }
@@ -208,7 +209,7 @@ export function rebalance(plan: api.Relocation): Action {
     role: "operator",
     steps: () => ({
       args: args("cluster rebalance", [], { "no-wait": true }),
-      request: post<api.RebalanceStart>("/v1/rebalance", { plan: plan.plan }),
+      request: post<api.RebalanceStart>(apiPath.rebalance, { plan: plan.plan }),
     }),
     outcome: () => "The rebalance has started. The Tasks page shows its progress.",
   });
@@ -221,7 +222,7 @@ export function stopRebalance(): Action {
     label: "Stop rebalance",
     description: "Moves that have already started still finish.",
     role: "operator",
-    steps: () => ({ args: args("cluster rebalance", [], { stop: true }), request: del("/v1/rebalance") }),
+    steps: () => ({ args: args("cluster rebalance", [], { stop: true }), request: del(apiPath.rebalance) }),
     outcome: () => "The rebalance was stopped.",
   });
 }
@@ -262,7 +263,7 @@ export function configureSelfHealing(now: api.SelfHealing): Action {
     ],
     steps: (v) => ({
       args: args("cluster self-heal", [v.enabled ? "on" : "off"], { delay: v.delay, parallel: v.parallel }),
-      request: post<api.SelfHealingSet>("/v1/self-healing", {
+      request: post<api.SelfHealingSet>(apiPath.selfHealing, {
         enabled: !!v.enabled,
         delay_ns: parseDuration(v.delay),
         parallel: Number(v.parallel),
@@ -282,7 +283,7 @@ export function addPortal(node: Named): Action {
     fields: [{ name: "address", label: "Address", kind: "text", required: true, placeholder: "192.0.2.11:3260" }],
     steps: (v) => ({
       args: args("portal add", [node.name, v.address]),
-      request: post<api.PortalAdd>("/v1/portals", { node: node.name, address: v.address }),
+      request: post<api.PortalAdd>(apiPath.portals, { node: node.name, address: v.address }),
     }),
     outcome: (v, portal) => ({
       message: `Portal ${v.address} was added.`,
@@ -302,7 +303,7 @@ export function removePortal(portal: Pick<api.Portal, "node" | "address">): Acti
     confirm: { word: portal.node, warning: "Initiators can no longer log in at this address." },
     steps: () => ({
       args: args("portal rm", [portal.node, portal.address]),
-      request: del(route`/v1/portals/${portal.node}/${portal.address}`),
+      request: del(apiPath.portalsByNodeByAddress(portal.node, portal.address)),
     }),
     outcome: () => `Portal ${portal.address} was removed.`,
   });
@@ -320,7 +321,7 @@ export function activateFormat(format: api.Format, cluster: string): Action {
       word: cluster,
       warning: "This step cannot be undone. The cluster then no longer admits a node that runs an older version.",
     },
-    steps: () => ({ args: args("upgrade run"), request: post("/v1/upgrade") }),
+    steps: () => ({ args: args("upgrade run"), request: post(apiPath.upgrade) }),
     outcome: () => `Cluster format ${format.possible} is active.`,
   });
 }
@@ -335,7 +336,7 @@ export function restartWorkers(node: Named): Action {
     fields: [{ name: "pause", label: "Accept a short pause of volumes that have one replica", kind: "checkbox" }],
     steps: (v) => ({
       args: args("upgrade restart-workers", [node.name], { "allow-pause": !!v.pause }),
-      request: post<api.WorkerRestart>(route`/v1/upgrade/workers/${node.name}`, { allow_pause: !!v.pause }),
+      request: post<api.WorkerRestart>(apiPath.upgradeWorkersByName(node.name), { allow_pause: !!v.pause }),
     }),
     outcome: () => `The workers of node ${node.name} were restarted.`,
   });

@@ -1,8 +1,9 @@
 // The actions on the receivers of notifications.
 
 import type * as api from "../api.gen";
+import * as apiPath from "../paths.gen";
 import type { Action, Values } from "./action";
-import { args, define, del, post, route } from "./define";
+import { args, define, del, post } from "./define";
 import { type Named, nameField } from "./fields";
 import { checkDuration, durationText, lines, parseDuration } from "./parse";
 import { editSettings, type Setting } from "./settings";
@@ -108,7 +109,7 @@ export function addWebhook(): Action {
         "token-file": v.token && "token.txt",
         ...sharedFlags(v),
       }),
-      request: post<api.ReceiverAdd>("/v1/receivers", {
+      request: post<api.ReceiverAdd>(apiPath.receivers, {
         ...sharedBody(v),
         type: "webhook",
         url: v.url,
@@ -189,7 +190,7 @@ export function addEmail(): Action {
         tls: v.tls,
         ...sharedFlags(v),
       }),
-      request: post<api.ReceiverAdd>("/v1/receivers", {
+      request: post<api.ReceiverAdd>(apiPath.receivers, {
         ...sharedBody(v),
         type: "email",
         mail: { address: v.address, from: v.from, to: lines(v.to), user: v.user, tls: v.tls },
@@ -206,7 +207,7 @@ export function editReceiver(old: api.Receiver): Action {
     noun: "receiver",
     name: old.name,
     command: "notify edit",
-    path: route`/v1/receivers/${old.name}`,
+    path: apiPath.receiversByName(old.name),
     description: "The receiver keeps its queue, and each secret that you leave empty.",
     role: "admin",
     fields: [...(old.mail ? mailSettings(old.mail) : [...webhookSettings(old), removeToken]), ...sharedSettings(old)],
@@ -222,7 +223,7 @@ export function testReceiver(receiver: Named): Action {
     role: "admin",
     steps: () => ({
       args: args("notify test", [receiver.name]),
-      request: post(route`/v1/receivers/${receiver.name}/test`),
+      request: post(apiPath.receiversByNameTest(receiver.name)),
     }),
     outcome: () => `Receiver ${receiver.name} has accepted the test notification.`,
   });
@@ -239,7 +240,7 @@ export function removeReceiver(receiver: Named): Action {
     confirm: { word: receiver.name, warning: "The receiver no longer learns of problems." },
     steps: () => ({
       args: args("notify remove", [receiver.name]),
-      request: del(route`/v1/receivers/${receiver.name}`),
+      request: del(apiPath.receiversByName(receiver.name)),
     }),
     outcome: () => `Receiver ${receiver.name} was removed.`,
   });

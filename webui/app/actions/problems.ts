@@ -1,6 +1,7 @@
 // The actions on problems.
 
 import type * as api from "../api.gen";
+import * as apiPath from "../paths.gen";
 import type { Action } from "./action";
 import { args, define, post } from "./define";
 import { checkLongDuration, parseDuration } from "./parse";
@@ -26,7 +27,7 @@ export function acknowledgeProblem(problem: api.Problem): Action {
     ],
     steps: (v) => ({
       args: args("problem ack", [problem.code ?? "", problem.name ?? ""], { comment: v.comment, for: v.for }),
-      request: post<api.ProblemAck>("/v1/problems/ack", {
+      request: post<api.ProblemAck>(apiPath.problemsAck, {
         code: problem.code,
         name: problem.name,
         comment: v.comment,
@@ -46,7 +47,7 @@ export function unacknowledgeProblem(problem: api.Problem): Action {
     role: "operator",
     steps: () => ({
       args: args("problem unack", [problem.code ?? "", problem.name ?? ""]),
-      request: post<api.ProblemSelector>("/v1/problems/unack", { code: problem.code, name: problem.name }),
+      request: post<api.ProblemSelector>(apiPath.problemsUnack, { code: problem.code, name: problem.name }),
     }),
     outcome: () => "The acknowledgment was removed.",
   });

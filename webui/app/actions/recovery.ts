@@ -1,8 +1,9 @@
 // The decisions that the cluster leaves to an administrator after a fault.
 
 import type * as api from "../api.gen";
+import * as apiPath from "../paths.gen";
 import type { Action } from "./action";
-import { args, define, del, post, route } from "./define";
+import { args, define, del, post } from "./define";
 import { choices, sameVolume } from "./fields";
 
 type Identity = Pick<api.Volume, "name" | "uuid">;
@@ -21,7 +22,7 @@ export function adoptVolume({ name, uuid, set_aside: aside }: Lost): Action {
     fields: [{ name: "as", label: "Name", kind: "text", ...naming }],
     steps: (v) => ({
       args: args("volume adopt", [uuid], { as: v.as }),
-      request: post<api.VolumeAdopt>(route`/v1/lost-volumes/${uuid}/adopt`, { as: v.as, request_id: "" }),
+      request: post<api.VolumeAdopt>(apiPath.lostVolumesByNameAdopt(uuid), { as: v.as, request_id: "" }),
     }),
     outcome: (_, volume) => `Volume ${volume.name} was adopted.`,
   });
@@ -47,7 +48,7 @@ export function recoverFromSpareCopy({ volume, from }: Pick<api.RecoverySource, 
     confirm: { word: volume, warning: "Hosts will see the data of the spare copy." },
     steps: (v) => ({
       args: args("volume recover", [volume], { from, force: !!v.force, confirm: volume }),
-      request: post<api.VolumeRecover>(route`/v1/recovery/${volume}`, { from, force: !!v.force }),
+      request: post<api.VolumeRecover>(apiPath.recoveryByName(volume), { from, force: !!v.force }),
     }),
     outcome: () => `Volume ${volume} continues from the spare copy.`,
   });
@@ -62,7 +63,7 @@ export function discardReplica({ name, uuid }: Lost): Action {
     role: "admin",
     danger: true,
     confirm: { word: uuid, warning: "The writes that only this replica has are lost permanently." },
-    steps: () => ({ args: args("volume discard", [uuid]), request: del(route`/v1/lost-volumes/${uuid}`) }),
+    steps: () => ({ args: args("volume discard", [uuid]), request: del(apiPath.lostVolumesByName(uuid)) }),
     outcome: () => "The set-aside replica was erased.",
   });
 }
@@ -79,7 +80,7 @@ export function acceptVolume(volume: Identity): Action {
     confirm: { word: volume.name, warning: "A part of the data may be missing." },
     steps: () => ({
       args: args("volume accept", [volume.name]),
-      request: post(route`/v1/volumes/${volume.name}/accept`),
+      request: post(apiPath.volumesByNameAccept(volume.name)),
     }),
     outcome: () => `Hosts can use volume ${volume.name}.`,
   });
@@ -100,7 +101,7 @@ export function chooseReplica(volume: Identity & Pick<api.Volume, "isr">): Actio
     confirm: { word: volume.name, warning: "The differing blocks of the other replicas are overwritten." },
     steps: (v) => ({
       args: args("volume verify", [volume.name], { from: v.from }),
-      request: post<api.VolumeScrub>(route`/v1/volumes/${volume.name}/verify`, { from: v.from }),
+      request: post<api.VolumeScrub>(apiPath.volumesByNameVerify(volume.name), { from: v.from }),
     }),
     outcome: () => `The replicas of volume ${volume.name} are being compared. The Tasks page shows the progress.`,
   });
@@ -130,7 +131,7 @@ export function acceptBlocks(volume: Identity): Action {
     confirm: { word: volume.name, warning: "The other version of the blocks is lost." },
     steps: (v) => ({
       args: args("volume verify", [volume.name], { accept: v.accept }),
-      request: post<api.VolumeScrub>(route`/v1/volumes/${volume.name}/verify`, { accept: v.accept }),
+      request: post<api.VolumeScrub>(apiPath.volumesByNameVerify(volume.name), { accept: v.accept }),
     }),
     outcome: () => `The blocks of volume ${volume.name} were accepted.`,
   });
@@ -144,7 +145,7 @@ export function resumeErasure({ plan, items }: Pick<api.Erasures, "plan" | "item
     description: `First repeat the changes that the restore or the forced quorum has lost. Number of waiting erasures: ${items?.length ?? 0}.`,
     role: "admin",
     danger: true,
-    steps: () => ({ args: args("erasure resume"), request: post<api.ErasureResume>("/v1/erasures/resume", { plan }) }),
+    steps: () => ({ args: args("erasure resume"), request: post<api.ErasureResume>(apiPath.erasuresResume, { plan }) }),
     outcome: () => "Automatic erasure is resumed.",
   });
 }

@@ -1,8 +1,9 @@
 // The actions on schedules.
 
 import type * as api from "../api.gen";
+import * as apiPath from "../paths.gen";
 import type { Action, Field, Role, Values } from "./action";
-import { args, define, del, post, route } from "./define";
+import { args, define, del, post } from "./define";
 import { choices, nameField, namesOf, nodesWith, rateField, repositoryField, volumesExcept } from "./fields";
 import { between, checkDuration, checkPath, durationText, parseDuration, parseSize, sizeText } from "./parse";
 import { editSettings, givenSettings, type Setting, withFlags } from "./settings";
@@ -100,7 +101,7 @@ function selectionFields(job: api.SnapshotJob, ...ways: ("service" | "selector")
       kind: "select",
       required: true,
       initial: job.service,
-      source: namesOf("/v1/services"),
+      source: namesOf(apiPath.services),
       help: "The service is paused briefly, so that its snapshots are consistent.",
       when: covers("service"),
     },
@@ -221,7 +222,7 @@ function addSchedule(job: string, [name, when]: [string, string], jobFields: Fie
       const [time, params] = [givenSettings(times, v), givenSettings(jobFields, v)];
       return {
         args: withFlags(`schedule add ${job}`, [v.name], [...time.flags, ...params.flags]),
-        request: post<api.ScheduleCreate>("/v1/schedules", { name: v.name, ...time.body, [job]: params.body }),
+        request: post<api.ScheduleCreate>(apiPath.schedules, { name: v.name, ...time.body, [job]: params.body }),
       };
     },
     outcome: (v) => `Schedule ${v.name} was added.`,
@@ -278,7 +279,7 @@ export function editSchedule(old: api.Schedule): Action {
     noun: "schedule",
     name,
     command: "schedule edit",
-    path: route`/v1/schedules/${name}`,
+    path: apiPath.schedulesByName(name),
     description: "The schedule keeps its runs. While a run is in progress, only the time can change.",
     role: roleFor(old),
     fields: [...timeSettings(old.runs_as ?? old.when, old.time_zone), ...(jobFields ?? [])],
@@ -306,7 +307,7 @@ export function runSchedule(schedule: Schedule): Action {
     role: roleFor(schedule),
     steps: () => ({
       args: args("schedule run", [schedule.name]),
-      request: post(route`/v1/schedules/${schedule.name}/run`),
+      request: post(apiPath.schedulesByNameRun(schedule.name)),
     }),
     outcome: () => `Schedule ${schedule.name} is running.`,
   });
@@ -321,7 +322,7 @@ export function stopSchedule(schedule: Schedule): Action {
     role: roleFor(schedule),
     steps: () => ({
       args: args("schedule stop", [schedule.name]),
-      request: post(route`/v1/schedules/${schedule.name}/stop`),
+      request: post(apiPath.schedulesByNameStop(schedule.name)),
     }),
     outcome: () => `The run of schedule ${schedule.name} was stopped.`,
   });
@@ -338,7 +339,7 @@ export function removeSchedule(schedule: Schedule): Action {
     confirm: { word: schedule.name, warning: "The job no longer runs." },
     steps: () => ({
       args: args("schedule remove", [schedule.name]),
-      request: del(route`/v1/schedules/${schedule.name}`),
+      request: del(apiPath.schedulesByName(schedule.name)),
     }),
     outcome: () => `Schedule ${schedule.name} was removed.`,
   });

@@ -1,8 +1,9 @@
 // The actions on highly available services.
 
 import type * as api from "../api.gen";
+import * as apiPath from "../paths.gen";
 import type { Action, Field, Values } from "./action";
-import { args, define, del, type Flags, post, route, type Step } from "./define";
+import { args, define, del, type Flags, post, type Step } from "./define";
 import {
   choices,
   encryptField,
@@ -62,7 +63,7 @@ function addServiceStep(
     );
   return {
     args: args("service add", [v.name], { volume, mkfs: v.mkfs, fs: directory, ip: v.ip, ...flags, nodes: v.only }),
-    request: post<api.ServiceAdd>("/v1/services", { name: v.name, resources, nodes: words(v.only), request_id: "" }),
+    request: post<api.ServiceAdd>(apiPath.services, { name: v.name, resources, nodes: words(v.only), request_id: "" }),
   };
 }
 
@@ -120,7 +121,7 @@ export function createDatabase(replicas?: number): Action {
       );
       const ifExists = 'choose another name, or select "The volume exists already" to continue an earlier attempt';
       if (v.existing) return service;
-      const check = post("/v1/service-check", service.request.body);
+      const check = post(apiPath.serviceCheck, service.request.body);
       return [
         { ...createVolumeStep(v.name, v), ifExists },
         { ...service, check },
@@ -252,7 +253,7 @@ export function editService(service: api.Service): Action {
           [`failback=${!!v.failback}`]: true,
           recovery: v.recovery,
         }),
-        request: post<api.ServiceEdit>(route`/v1/services/${service.name}/edit`, {
+        request: post<api.ServiceEdit>(apiPath.servicesByNameEdit(service.name), {
           nodes: changed ? nodes : undefined,
           failback: !!v.failback,
           policy: { recovery: v.recovery },
@@ -280,7 +281,7 @@ function change(
     danger: body.disabled || body.restart,
     steps: () => ({
       args: args(`service ${verb}`, [service.name], flags),
-      request: post(route`/v1/services/${service.name}`, body),
+      request: post(apiPath.servicesByName(service.name), body),
     }),
     outcome: () => `Service ${service.name} is ${state}.`,
   });
@@ -343,7 +344,7 @@ export function moveService(service: api.Service): Action {
     ],
     steps: (v) => ({
       args: args("service move", [service.name, v.node]),
-      request: post<api.ServiceChange>(route`/v1/services/${service.name}`, { to: v.node }),
+      request: post<api.ServiceChange>(apiPath.servicesByName(service.name), { to: v.node }),
     }),
     outcome: (v) => `Service ${service.name} is moving to ${v.node}.`,
   });
@@ -358,7 +359,7 @@ export function removeService(service: Named): Action {
     role: "admin",
     danger: true,
     confirm: { word: service.name, warning: "The definition of the service is lost." },
-    steps: () => ({ args: args("service remove", [service.name]), request: del(route`/v1/services/${service.name}`) }),
+    steps: () => ({ args: args("service remove", [service.name]), request: del(apiPath.servicesByName(service.name)) }),
     outcome: () => `Service ${service.name} was removed.`,
   });
 }
@@ -372,7 +373,7 @@ export function releaseService(service: api.Service): Action {
     description: "The service can then start on another node.",
     role: "admin",
     subject: {
-      path: route`/v1/services/${service.name}`,
+      path: apiPath.servicesByName(service.name),
       same: (now: api.Service) => now.run === service.run,
       change: `service ${service.name} has been started again`,
     },
@@ -381,7 +382,7 @@ export function releaseService(service: api.Service): Action {
     confirm: { word: node, warning: "Two running instances of a service corrupt its data, so check the node first." },
     steps: (v) => ({
       args: args("service release", [service.name], { confirm: node, reason: v.reason }),
-      request: post<api.ServiceRelease>(route`/v1/services/${service.name}/release`, {
+      request: post<api.ServiceRelease>(apiPath.servicesByNameRelease(service.name), {
         confirm: v.confirm,
         reason: v.reason,
       }),
@@ -401,7 +402,7 @@ export function lockServices(locked: boolean): Action {
     role: "operator",
     steps: () => ({
       args: args(locked ? "service lock" : "service unlock"),
-      request: post<api.ServiceLock>("/v1/service-lock", { locked }),
+      request: post<api.ServiceLock>(apiPath.serviceLock, { locked }),
     }),
     outcome: () => (locked ? "Services are locked." : "Services are unlocked."),
   });

@@ -1,8 +1,9 @@
 // The actions on NFS and SMB shares, and on their users and groups.
 
 import type * as api from "../api.gen";
+import * as apiPath from "../paths.gen";
 import type { Action, Field, Values } from "./action";
-import { args, define, del, post, route } from "./define";
+import { args, define, del, post } from "./define";
 import { type Named, nameField, namesOf, nodesWith, replicasOr, sizeField } from "./fields";
 import { between, checkSize, cut, parseSize, sizeText, words } from "./parse";
 
@@ -34,10 +35,10 @@ function exportText(e: api.ShareExport): string {
 /** principals are the choices of a field that selects groups and users. */
 const principals: Pick<Field, "source" | "otherSource"> = {
   source: {
-    path: "/v1/share-groups?fields=name",
+    path: `${apiPath.shareGroups}?fields=name`,
     option: ({ name }: Named) => ({ value: `@${name}`, label: `Group ${name}` }),
   },
-  otherSource: namesOf("/v1/share-users"),
+  otherSource: namesOf(apiPath.shareUsers),
 };
 
 function smbFields(s?: api.Share): Field[] {
@@ -194,7 +195,7 @@ export function createShare(): Action {
         kind: "select",
         options: [{ value: "", label: "Create a new one" }],
         source: {
-          path: "/v1/services",
+          path: apiPath.services,
           option: (s: api.Service) =>
             s.resources?.some((r) => r.type === "nas") ? { value: s.name, label: s.name } : undefined,
         },
@@ -211,7 +212,7 @@ export function createShare(): Action {
       const server = { address: ip, replicas: Number(replicas), nodes: words(nodes), nfs3, client_groups: groups };
       return {
         args: [...args("share create", [v.name], serverFlags), ...flags],
-        request: post<api.ShareCreate>("/v1/shares", {
+        request: post<api.ShareCreate>(apiPath.shares, {
           name: v.name,
           service,
           settings,
@@ -241,7 +242,7 @@ export function editShare(s: api.Share): Action {
       const { flags, settings } = shareChange(v, (name) => edited(fields, v, name));
       return {
         args: [...args("share edit", [s.name]), ...flags],
-        request: post(route`/v1/shares/${s.name}`, settings),
+        request: post(apiPath.sharesByName(s.name), settings),
       };
     },
     outcome: () => `Share ${s.name} was changed.`,
@@ -256,12 +257,12 @@ export function adoptShare(s: Named): Action {
     description: "The share's writers get the owner's rights to each file that others may read. Owners do not change.",
     role: "admin",
     confirm: { word: s.name, warning: "This applies to the whole share, and only a rollback to a snapshot undoes it." },
-    steps: () => ({ args: args("share adopt", [s.name]), request: post(route`/v1/shares/${s.name}/adopt`) }),
+    steps: () => ({ args: args("share adopt", [s.name]), request: post(apiPath.sharesByNameAdopt(s.name)) }),
     outcome: () => `The files of share ${s.name} are being adopted.`,
   });
 }
 
-function removal(noun: string, name: string, description: string, warning: string): Action {
+function removal(noun: string, name: string, path: string, description: string, warning: string): Action {
   return define({
     title: `Remove ${noun} ${name}`,
     label: "Remove",
@@ -271,7 +272,7 @@ function removal(noun: string, name: string, description: string, warning: strin
     confirm: { word: name, warning },
     steps: () => ({
       args: args(`${noun} remove`, [name]),
-      request: del(route`/v1/${noun.replace(" ", "-")}s/${name}`),
+      request: del(path),
     }),
     outcome: () => `The ${noun} ${name} was removed.`,
   });
@@ -279,17 +280,35 @@ function removal(noun: string, name: string, description: string, warning: strin
 
 /** removeShare stops serving a share. */
 export function removeShare(s: Named): Action {
-  return removal("share", s.name, "The files remain on the volume.", "All clients lose their access to the share.");
+  return removal(
+    "share",
+    s.name,
+    apiPath.sharesByName(s.name),
+    "The files remain on the volume.",
+    "All clients lose their access to the share.",
+  );
 }
 
 /** removeShareUser removes a user of shares. */
 export function removeShareUser(u: Named): Action {
-  return removal("share user", u.name, "The user's files remain.", "The user's SMB sessions are closed.");
+  return removal(
+    "share user",
+    u.name,
+    apiPath.shareUsersByName(u.name),
+    "The user's files remain.",
+    "The user's SMB sessions are closed.",
+  );
 }
 
 /** removeShareGroup removes a group of users of shares. */
 export function removeShareGroup(g: Named): Action {
-  return removal("share group", g.name, "The members remain as users.", "The SMB sessions of the members are closed.");
+  return removal(
+    "share group",
+    g.name,
+    apiPath.shareGroupsByName(g.name),
+    "The members remain as users.",
+    "The SMB sessions of the members are closed.",
+  );
 }
 
 function idField(label: string): Field {
@@ -305,7 +324,7 @@ function userFields(passwordHelp: string, u?: api.ShareUser): Field[] {
       label: "Groups",
       kind: "multi",
       initial: u?.groups?.join(","),
-      source: namesOf("/v1/share-groups"),
+      source: namesOf(apiPath.shareGroups),
     },
     quotaField(u?.quota),
   ];
@@ -326,7 +345,7 @@ export function createShareUser(): Action {
         quota: v.quota,
         "no-password": !v.password,
       }),
-      request: post<api.ShareUserCreate>("/v1/share-users", {
+      request: post<api.ShareUserCreate>(apiPath.shareUsers, {
         name: v.name,
         uid: v.id ? Number(v.id) : undefined,
         settings: {
@@ -358,7 +377,7 @@ export function editShareUser(u: api.ShareUser): Action {
           quota: ifEdited("quota", v.quota || "none"),
           "ask-password": !!v.password,
         }),
-        request: post<api.ShareUserSettings>(route`/v1/share-users/${u.name}`, {
+        request: post<api.ShareUserSettings>(apiPath.shareUsersByName(u.name), {
           password: v.password || undefined,
           groups: ifEdited("groups", words(v.groups)),
           quota: ifEdited("quota", v.quota ? parseSize(v.quota) : 0),
@@ -379,7 +398,7 @@ export function createShareGroup(): Action {
     fields: [nameField("staff"), idField("Group ID")],
     steps: (v) => ({
       args: args("share group create", [v.name], { gid: v.id }),
-      request: post<api.ShareGroupCreate>("/v1/share-groups", { name: v.name, gid: v.id ? Number(v.id) : undefined }),
+      request: post<api.ShareGroupCreate>(apiPath.shareGroups, { name: v.name, gid: v.id ? Number(v.id) : undefined }),
     }),
     outcome: (v) => `Group ${v.name} was created.`,
   });

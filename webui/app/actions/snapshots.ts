@@ -1,9 +1,10 @@
 // The actions on snapshots, rollbacks and clones.
 
 import type * as api from "../api.gen";
+import * as apiPath from "../paths.gen";
 import type { Action, Field, Values } from "./action";
 import { batch } from "./batch";
-import { args, define, del, post, route, type Step } from "./define";
+import { args, define, del, post, type Step } from "./define";
 import { encryptField, type Named, nameField, sameReplicasField, sameVolume, volumesExcept } from "./fields";
 import { checkDuration, checkSize, parseDuration, parseSize, sizeText, words } from "./parse";
 
@@ -40,7 +41,7 @@ export function createSnapshot(volume?: Volume): Action {
     ],
     steps: (v) => ({
       args: args("snapshot create", [volumesOf(v).join(","), v.name]),
-      request: post<api.SnapshotCreate>("/v1/snapshots", { volumes: volumesOf(v), name: v.name, request_id: "" }),
+      request: post<api.SnapshotCreate>(apiPath.snapshots, { volumes: volumesOf(v), name: v.name, request_id: "" }),
     }),
     outcome: (v) => `Snapshot ${v.name} was taken.`,
   });
@@ -69,7 +70,7 @@ export function snapshotService({ name }: Named): Action {
     ],
     steps: (v) => ({
       args: args("service snapshot", [name, v.name], { "max-freeze": v.freeze }),
-      request: post<api.ServiceSnapshot>(route`/v1/services/${name}/snapshot`, {
+      request: post<api.ServiceSnapshot>(apiPath.servicesByNameSnapshot(name), {
         name: v.name,
         max_freeze_ns: parseDuration(v.freeze),
         request_id: "",
@@ -88,7 +89,7 @@ export function removeSnapshot(s: Snapshot): Action {
     role: "admin",
     // If the snapshot is gone, this read says so. The removal would only demand another confirmation.
     subject: {
-      path: route`/v1/snapshots/${s.volume}/${s.id}`,
+      path: apiPath.snapshotsByVolumeByName(s.volume, s.id),
       same: (now: Snapshot) => now.id === s.id,
       change: `snapshot ${s.volume}@${s.name} was replaced`,
     },
@@ -96,7 +97,7 @@ export function removeSnapshot(s: Snapshot): Action {
     confirm: { word: s.name, warning: "A removed snapshot cannot be brought back." },
     steps: () => ({
       args: args("snapshot remove", [s.volume, s.name]),
-      request: del(route`/v1/snapshots/${s.volume}/${s.id}`),
+      request: del(apiPath.snapshotsByVolumeByName(s.volume, s.id)),
     }),
     outcome: () => `Snapshot ${s.name} was removed.`,
   });
@@ -124,7 +125,7 @@ export function holdSnapshot(s: Snapshot): Action {
     role: "admin",
     steps: () => ({
       args: args("snapshot hold", [s.volume, s.name]),
-      request: post(route`/v1/snapshots/${s.volume}/${s.name}/hold`),
+      request: post(apiPath.snapshotsByVolumeByNameHold(s.volume, s.name)),
     }),
     outcome: () => `Snapshot ${s.name} is held.`,
   });
@@ -139,7 +140,7 @@ export function releaseSnapshot(s: Snapshot): Action {
     role: "admin",
     steps: () => ({
       args: args("snapshot release", [s.volume, s.name]),
-      request: del(route`/v1/snapshots/${s.volume}/${s.name}/hold`),
+      request: del(apiPath.snapshotsByVolumeByNameHold(s.volume, s.name)),
     }),
     outcome: () => `Snapshot ${s.name} is no longer held.`,
   });
@@ -175,7 +176,7 @@ export function rollBack(s: Snapshot): Action {
     },
     steps: (v) => ({
       args: args("snapshot rollback", [s.volume, s.name], { together: !!v.together, force: !!v.force }),
-      request: post<api.SnapshotRollback>(route`/v1/snapshots/${s.volume}/${s.id}/rollback`, {
+      request: post<api.SnapshotRollback>(apiPath.snapshotsByVolumeByNameRollback(s.volume, s.id), {
         together: !!v.together,
         force: !!v.force,
         request_id: "",
@@ -196,7 +197,7 @@ export function abortRollback({ name }: Named): Action {
     confirm: { word: name, warning: "Hosts get the volume as it is, possibly with a mixture of old and new blocks." },
     steps: () => ({
       args: args("snapshot rollback", [name], { abort: true }),
-      request: del(route`/v1/volumes/${name}/rollback`),
+      request: del(apiPath.volumesByNameRollback(name)),
     }),
     outcome: () => `The rollback of volume ${name} was aborted.`,
   });
@@ -234,7 +235,7 @@ export function setSnapshotQuota(volume: Volume, usage: Pick<api.SnapshotUsage, 
     ],
     steps: (v) => ({
       args: args("snapshot quota", [volume.name, v.size || v.limit]),
-      request: post<api.SnapshotQuota>(route`/v1/volumes/${volume.name}/snapshot-quota`, {
+      request: post<api.SnapshotQuota>(apiPath.volumesByNameSnapshotQuota(volume.name), {
         bytes: v.limit === "none" ? -1 : parseSize(v.size),
       }),
     }),
@@ -269,7 +270,7 @@ function cloneStep(command: string, source: string[], v: Values): Step {
       encrypt: !!v.encrypt,
       "read-only": !!v.read_only,
     }),
-    request: post<api.VolumeCreate>("/v1/volumes", {
+    request: post<api.VolumeCreate>(apiPath.volumes, {
       name: v.name,
       source: { volume: source[0], snapshot: source[1], read_only: !!v.read_only },
       size: parseSize(v.size),
@@ -288,7 +289,7 @@ export function cloneSnapshot(s: Snapshot): Action {
     description: cloneDescription,
     role: "operator",
     subject: {
-      path: route`/v1/snapshots/${s.volume}/${s.name}`,
+      path: apiPath.snapshotsByVolumeByName(s.volume, s.name),
       same: (now: api.Snapshot) => now.id === s.id,
       change: `another snapshot has taken the name ${s.name}`,
     },

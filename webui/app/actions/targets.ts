@@ -1,8 +1,9 @@
 // The actions on targets, LUNs, ACLs, CHAP accounts and sessions.
 
 import type * as api from "../api.gen";
+import * as apiPath from "../paths.gen";
 import type { Action, Field, Values } from "./action";
-import { args, define, del, post, route, type Step } from "./define";
+import { args, define, del, post, type Step } from "./define";
 import { choices, type Named, nameField, namesOf, targetNames } from "./fields";
 import { hostSteps } from "./hoststeps";
 import { between, isInitiatorName, parseNetwork, words } from "./parse";
@@ -12,7 +13,7 @@ import { exclusive, volumesWithUse } from "./usage";
 export function createTargetStep(name: string, alias = "", address = ""): Step {
   return {
     args: args("target create", [name], { alias, address }),
-    request: post<api.TargetCreate>("/v1/targets", { name, alias, address: address || undefined }),
+    request: post<api.TargetCreate>(apiPath.targets, { name, alias, address: address || undefined }),
     done: `target ${name} was created`,
   };
 }
@@ -65,7 +66,7 @@ export function setTargetAddress({ iqn, addresses }: Pick<api.Target, "iqn" | "a
     ],
     steps: (v) => ({
       args: args("target address", [iqn, words(v.address).join(",") || "none"], { force: !!v.force }),
-      request: post<api.TargetSet>(route`/v1/targets/${iqn}`, { addresses: words(v.address), force: !!v.force }),
+      request: post<api.TargetSet>(apiPath.targetsByIqn(iqn), { addresses: words(v.address), force: !!v.force }),
     }),
     outcome: () => "The floating address was saved.",
   });
@@ -81,7 +82,7 @@ export function deleteTarget(target: api.Target): Action {
     description: "The volumes of the target keep their data.",
     role: "admin",
     subject: {
-      path: route`/v1/targets/${target.iqn}`,
+      path: apiPath.targetsByIqn(target.iqn),
       same: (now: api.Target) => identity(now) === identity(target),
       change: "the target or its LUNs have changed",
     },
@@ -93,7 +94,7 @@ export function deleteTarget(target: api.Target): Action {
     },
     steps: (v) => ({
       args: args("target delete", [target.iqn], { force: !!v.force }),
-      request: del(route`/v1/targets/${target.iqn}` + (v.force ? "?force=1" : "")),
+      request: del(apiPath.targetsByIqn(target.iqn) + (v.force ? "?force=1" : "")),
     }),
     outcome: () => `Target ${target.iqn} was deleted.`,
   });
@@ -103,7 +104,7 @@ export function deleteTarget(target: api.Target): Action {
 export function createLUNStep(volume: string, target: string, lun = "", readOnly = false, shared = false): Step {
   return {
     args: args("lun create", [volume], { target, lun, "read-only": readOnly, shared }),
-    request: post<api.LUNCreate>("/v1/luns", {
+    request: post<api.LUNCreate>(apiPath.luns, {
       target,
       volume,
       lun: lun === "" ? -1 : Number(lun),
@@ -166,7 +167,7 @@ export function createLUN(given: { volume?: string; target?: string } = {}): Act
     async run(values, send) {
       const outcome = await action.run(values, send);
       // The LUN exists even if its target cannot be read.
-      const target = await send<api.Target>({ method: "GET", path: route`/v1/targets/${created.target}` }).catch(
+      const target = await send<api.Target>({ method: "GET", path: apiPath.targetsByIqn(created.target) }).catch(
         () => undefined,
       );
       return { ...outcome, outputs: target && hostSteps(created, target) };
@@ -190,7 +191,7 @@ export function deleteLUN(lun: Pick<api.LUN, "target" | "lun" | "volume">): Acti
     confirm: { word: lun.volume, warning: "Initiators lose access to the volume immediately." },
     steps: () => ({
       args: args("lun delete", [`${lun.target}/${lun.lun}`]),
-      request: del(route`/v1/luns/${lun.target}/${lun.lun}`),
+      request: del(apiPath.lunsByIqnByN(lun.target, lun.lun)),
     }),
     outcome: () => `LUN ${lun.lun} was deleted.`,
   });
@@ -207,7 +208,7 @@ function aclOf(entries: string[], account = ""): api.ACLInput {
 export function allowStep(target: string, entries: string[], account = "", force = false): Step {
   return {
     args: args("acl add", [target, ...entries], { account, force }),
-    request: post<api.ACLChange>("/v1/acls", { target, add: aclOf(entries, account), force: force || undefined }),
+    request: post<api.ACLChange>(apiPath.acls, { target, add: aclOf(entries, account), force: force || undefined }),
   };
 }
 
@@ -290,7 +291,7 @@ export function allowInitiator(given: { target?: string } = {}): Action {
         kind: "select",
         advanced: true,
         options: [{ value: "", label: "Any account of the target" }],
-        source: namesOf("/v1/accounts"),
+        source: namesOf(apiPath.accounts),
         help: "Any host can claim any name. The account must be bound to the target.",
         when: (v) => words(v.initiator).some(isInitiatorName),
       },
@@ -320,7 +321,7 @@ export function disallowInitiator(target: string, entry: string): Action {
     ],
     steps: (v) => ({
       args: args("acl remove", [target, entry], { widen: !!v.widen }),
-      request: post<api.ACLChange>("/v1/acls", { target, remove: aclOf([entry]), widen: !!v.widen || undefined }),
+      request: post<api.ACLChange>(apiPath.acls, { target, remove: aclOf([entry]), widen: !!v.widen || undefined }),
     }),
     outcome: () => `${entry} was removed from the ACL.`,
   });
@@ -338,7 +339,7 @@ export function openTarget(target: string, open: boolean): Action {
     danger: true,
     steps: () => ({
       args: args("acl open", [target], { off: !open }),
-      request: post<api.ACLChange>("/v1/acls", { target, open }),
+      request: post<api.ACLChange>(apiPath.acls, { target, open }),
     }),
     outcome: () => (open ? "The target is open to all initiators." : "The target is restricted to its ACL."),
   });
@@ -363,7 +364,7 @@ export function createAccount(): Action {
     ],
     steps: (v) => ({
       args: args("account create", [v.name]),
-      request: post<api.AccountCreate>("/v1/accounts", { name: v.name, secret: v.secret, request_id: "" }),
+      request: post<api.AccountCreate>(apiPath.accounts, { name: v.name, secret: v.secret, request_id: "" }),
     }),
     outcome: (v) => `Account ${v.name} was created.`,
   });
@@ -376,7 +377,7 @@ export function bindAccount(given: { account?: string; target?: string }): Actio
     label: "Account",
     kind: "select",
     required: true,
-    source: namesOf("/v1/accounts"),
+    source: namesOf(apiPath.accounts),
   };
   return define({
     title: "Bind a CHAP account to a target",
@@ -398,7 +399,7 @@ export function bindAccount(given: { account?: string; target?: string }): Actio
       const [account, target] = [given.account ?? v.account, given.target ?? v.target];
       return {
         args: args("account bind", [account, target], { outgoing: !!v.outgoing, force: !!v.force }),
-        request: post<api.AccountBind>("/v1/bindings", {
+        request: post<api.AccountBind>(apiPath.bindings, {
           account,
           target,
           outgoing: !!v.outgoing,
@@ -420,7 +421,7 @@ export function unbindAccount(account: string, target: string, outgoing: boolean
     danger: true,
     steps: () => ({
       args: args("account unbind", [account, target], { outgoing }),
-      request: post<api.AccountBind>("/v1/bindings", { account, target, outgoing, remove: true }),
+      request: post<api.AccountBind>(apiPath.bindings, { account, target, outgoing, remove: true }),
     }),
     outcome: () => `Account ${account} was unbound.`,
   });
@@ -438,7 +439,7 @@ export function deleteAccount(account: Named): Action {
     fields: [{ name: "force", label: "Delete it even if a target is left without CHAP", kind: "checkbox" }],
     steps: (v) => ({
       args: args("account delete", [account.name], { force: !!v.force }),
-      request: del(route`/v1/accounts/${account.name}` + (v.force ? "?force=1" : "")),
+      request: del(apiPath.accountsByName(account.name) + (v.force ? "?force=1" : "")),
     }),
     outcome: () => `Account ${account.name} was deleted.`,
   });
@@ -454,14 +455,14 @@ export function closeSession(session: api.Session): Action {
     role: "operator",
     subject: {
       // A storage worker that restarts gives the same handles to other sessions.
-      path: `/v1/sessions?q=tsih%3D${session.tsih}&fields=since`,
+      path: `${apiPath.sessions}?q=tsih%3D${session.tsih}&fields=since`,
       same: (now: api.List<api.Session>) => now.items.some((s) => s.node === session.node && s.since === session.since),
       change: "the session has ended",
     },
     danger: true,
     steps: () => ({
       args: args("session kill", [session.node, String(session.tsih)]),
-      request: del(route`/v1/sessions/${session.node}/${session.tsih}`),
+      request: del(apiPath.sessionsByNodeByTsih(session.node, session.tsih)),
     }),
     outcome: () => "The session was closed.",
   });

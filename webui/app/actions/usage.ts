@@ -2,12 +2,12 @@
 
 import type { Volume } from "../api.gen";
 import { APIError } from "../data/client";
+import * as apiPath from "../paths.gen";
 import type { Action, Source, Values } from "./action";
-import { route } from "./define";
 
 /** volumesWithUse is the source for the volumes that are not internal. It marks those that are a LUN or the disk of a host. */
 export const volumesWithUse: Source = {
-  path: "/v1/volumes?q=internal%3Dfalse&fields=luns",
+  path: `${apiPath.volumes}?q=internal%3Dfalse&fields=luns`,
   watch: true,
   option: ({ name, luns }: Volume) => ({ value: name, label: luns?.length ? `${name} (in use)` : name }),
 };
@@ -22,7 +22,7 @@ export function exclusive(claim: Claim, next: string, action: Action): Action {
     async run(values, send) {
       const { volume, target } = claim(values);
       if (volume) {
-        const { luns } = await send<Volume>({ method: "GET", path: route`/v1/volumes/${volume}` });
+        const { luns } = await send<Volume>({ method: "GET", path: apiPath.volumesByName(volume) });
         const other = luns?.find((lun) => !target || !lun.startsWith(`${target}/`));
         if (other) {
           const message = `volume ${volume} is already LUN ${other}, where other hosts may be using it`;

@@ -1,8 +1,9 @@
 // The actions on users and on the web console itself.
 
 import type * as api from "../api.gen";
+import * as apiPath from "../paths.gen";
 import type { Action, Field, Outcome, Values } from "./action";
-import { args, define, del, post, route } from "./define";
+import { args, define, del, post } from "./define";
 import { type Named, nameField } from "./fields";
 import { checkLongDuration, parseDuration } from "./parse";
 
@@ -47,7 +48,7 @@ export function addUser(origin: string): Action {
     fields: [nameField("ann"), roleField("operator"), validField],
     steps: (v) => ({
       args: args("web link", [], { user: v.name, role: v.role, valid: v.valid }),
-      request: post<api.WebLinkCreate>("/v1/web/links", {
+      request: post<api.WebLinkCreate>(apiPath.webLinks, {
         user: v.name,
         role: v.role as api.Role,
         valid_for_ns: parseDuration(v.valid),
@@ -67,7 +68,7 @@ export function resetPassword(user: Named, origin: string): Action {
     fields: [validField],
     steps: (v) => ({
       args: args("web link", [], { user: user.name, valid: v.valid }),
-      request: post<api.WebLinkCreate>("/v1/web/links", { user: user.name, valid_for_ns: parseDuration(v.valid) }),
+      request: post<api.WebLinkCreate>(apiPath.webLinks, { user: user.name, valid_for_ns: parseDuration(v.valid) }),
     }),
     outcome: (_, link) => linkOutcome(user.name, origin + link.path),
   });
@@ -83,7 +84,7 @@ export function setRole(user: api.User): Action {
     fields: [roleField(user.role)],
     steps: (v) => ({
       args: args("user set", [user.name], { role: v.role }),
-      request: post<api.UserSet>(route`/v1/users/${user.name}`, { role: v.role as api.Role }),
+      request: post<api.UserSet>(apiPath.usersByName(user.name), { role: v.role as api.Role }),
     }),
     outcome: (v) => `User ${user.name} has the role ${v.role}.`,
   });
@@ -101,7 +102,7 @@ export function removeUser(user: Named): Action {
       word: user.name,
       warning: "The password, the sessions and the certificates of the user become invalid.",
     },
-    steps: () => ({ args: args("user remove", [user.name]), request: del(route`/v1/users/${user.name}`) }),
+    steps: () => ({ args: args("user remove", [user.name]), request: del(apiPath.usersByName(user.name)) }),
     outcome: () => `User ${user.name} was removed.`,
   });
 }
@@ -117,7 +118,7 @@ export function resetSecondFactor(user: Named): Action {
     confirm: { word: user.name, warning: "The user can then log in with the password alone." },
     steps: () => ({
       args: args("web user reset-totp", [user.name]),
-      request: del(route`/v1/web/users/${user.name}/totp`),
+      request: del(apiPath.webUsersByNameTotp(user.name)),
     }),
     outcome: () => `User ${user.name} no longer has a second factor.`,
   });
@@ -132,7 +133,7 @@ export function closeLogin(login: api.WebLogin): Action {
     role: "admin",
     steps: () => ({
       args: args("web user close-session", [login.id]),
-      request: del(route`/v1/web/sessions/${login.id}`),
+      request: del(apiPath.webSessionsById(login.id)),
     }),
     outcome: () => "The session was closed.",
   });
@@ -148,7 +149,7 @@ export function addConsoleName(): Action {
     fields: [{ ...nameField("san.example.com"), label: "Host name" }],
     steps: (v) => ({
       args: args("web name add", [v.name]),
-      request: post<api.WebName>("/v1/web/names", { name: v.name }),
+      request: post<api.WebName>(apiPath.webNames, { name: v.name }),
     }),
     outcome: (v) => `The console accepts the name ${v.name}.`,
   });
@@ -162,7 +163,7 @@ export function removeConsoleName(name: Named): Action {
     description: "Browsers can no longer open the console under this name.",
     role: "admin",
     danger: true,
-    steps: () => ({ args: args("web name remove", [name.name]), request: del(route`/v1/web/names/${name.name}`) }),
+    steps: () => ({ args: args("web name remove", [name.name]), request: del(apiPath.webNamesByName(name.name)) }),
     outcome: () => `The name ${name.name} was removed.`,
   });
 }

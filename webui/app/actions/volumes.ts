@@ -1,9 +1,10 @@
 // The actions on volumes and their replicas.
 
 import type * as api from "../api.gen";
+import * as apiPath from "../paths.gen";
 import type { Action, Field, Values } from "./action";
 import { batch } from "./batch";
-import { args, define, del, post, route, type Step } from "./define";
+import { args, define, del, post, type Step } from "./define";
 import {
   automatic,
   choices,
@@ -45,7 +46,7 @@ export function createVolumeStep(name: string, v: Values): Step {
       "block-size": v.block_size,
       node,
     }),
-    request: post<api.VolumeCreate>("/v1/volumes", {
+    request: post<api.VolumeCreate>(apiPath.volumes, {
       name,
       size: parseSize(v.size),
       replicas: Number(v.replicas),
@@ -115,7 +116,7 @@ export function resizeVolume(volume: api.Volume): Action {
     fields: [{ ...sizeField, label: "New size", initial: sizeText(volume.size) }],
     steps: (v) => ({
       args: args("volume resize", [volume.name], { size: v.size }),
-      request: post<api.VolumeResize>(route`/v1/volumes/${volume.name}/resize`, { size: parseSize(v.size) }),
+      request: post<api.VolumeResize>(apiPath.volumesByNameResize(volume.name), { size: parseSize(v.size) }),
     }),
     outcome: () => `Volume ${volume.name} was resized.`,
   });
@@ -132,7 +133,7 @@ export function renameVolume(volume: api.Volume): Action {
     fields: [{ ...nameField(volume.name), label: "New name" }],
     steps: (v) => ({
       args: args("volume rename", [volume.name, v.name]),
-      request: post<api.VolumeRename>(route`/v1/volumes/${volume.name}/rename`, { to: v.name }),
+      request: post<api.VolumeRename>(apiPath.volumesByNameRename(volume.name), { to: v.name }),
     }),
     outcome: (v) => `Volume ${volume.name} is now called ${v.name}.`,
   });
@@ -151,7 +152,7 @@ export function labelVolume(volume: api.Volume): Action {
       const { operands, set, remove } = labelChange(volume.labels, v.labels);
       return {
         args: args("volume label", [volume.name, ...operands], { remove }),
-        request: post<api.VolumeLabels>(route`/v1/volumes/${volume.name}/labels`, { set, remove }),
+        request: post<api.VolumeLabels>(apiPath.volumesByNameLabels(volume.name), { set, remove }),
       };
     },
     outcome: () => `The labels of volume ${volume.name} were saved.`,
@@ -199,7 +200,7 @@ export function limitVolume(volume: api.Volume): Action {
         burst: v.burst,
         none: !v.iops && !v.rate,
       }),
-      request: post<api.VolumeLimits>(route`/v1/volumes/${volume.name}/limit`, {
+      request: post<api.VolumeLimits>(apiPath.volumesByNameLimit(volume.name), {
         iops: Number(v.iops),
         bytes: parseSize(v.rate),
         burst_ns: parseDuration(v.burst),
@@ -231,7 +232,7 @@ export function setVolumeCache(volume: api.Volume): Action {
     ],
     steps: (v) => ({
       args: args("volume cache", [volume.name], { mode: v.mode }),
-      request: post<api.VolumeCache>(route`/v1/volumes/${volume.name}/cache`, {
+      request: post<api.VolumeCache>(apiPath.volumesByNameCache(volume.name), {
         write_through: v.mode === "write-through",
       }),
     }),
@@ -252,7 +253,7 @@ export function reserveVolume(volume: Identity & Pick<api.Volume, "reserved">): 
     subject: sameVolume(volume),
     steps: () => ({
       args: args("volume reserve", [name], { off }),
-      request: post<api.VolumeReserve>(route`/v1/volumes/${name}/reserve`, { reserved: !off }),
+      request: post<api.VolumeReserve>(apiPath.volumesByNameReserve(name), { reserved: !off }),
     }),
     outcome: () => `Volume ${name} is ${off ? "thin-provisioned" : "reserved"}.`,
   });
@@ -277,7 +278,7 @@ export function setMinInSync(volume: Identity & Pick<api.Volume, "min_in_sync">)
     ],
     steps: (v) => ({
       args: args("volume min-in-sync", [volume.name], { replicas: v.replicas }),
-      request: post<api.VolumeMinInSync>(route`/v1/volumes/${volume.name}/min-in-sync`, {
+      request: post<api.VolumeMinInSync>(apiPath.volumesByNameMinInSync(volume.name), {
         replicas: Number(v.replicas),
       }),
     }),
@@ -297,13 +298,15 @@ export function setDefaults(now: Pick<api.Defaults, "replicas">): Action {
     fields: [{ ...replicasOr("Not set"), advanced: false, initial }],
     steps: (v) => ({
       args: args("cluster defaults", [], { replicas: v.replicas, unset: !v.replicas && "replicas" }),
-      request: post<api.DefaultsSet>("/v1/defaults", { replicas: Number(v.replicas) }),
+      request: post<api.DefaultsSet>(apiPath.defaults, { replicas: Number(v.replicas) }),
     }),
     outcome: () => "The default was saved.",
   });
 }
 
-function startCheck(verb: string, label: string, volume: Identity, description: string): Action {
+const checkPaths = { scrub: apiPath.volumesByNameScrub, verify: apiPath.volumesByNameVerify };
+
+function startCheck(verb: keyof typeof checkPaths, label: string, volume: Identity, description: string): Action {
   const { name } = volume;
   return define({
     title: `${label} volume ${name}`,
@@ -314,13 +317,13 @@ function startCheck(verb: string, label: string, volume: Identity, description: 
     fields: [rateField],
     steps: (v) => ({
       args: args(`volume ${verb}`, [name], { rate: v.rate }),
-      request: post<api.VolumeScrub>(route`/v1/volumes/${name}/${verb}`, { rate: parseSize(v.rate) }),
+      request: post<api.VolumeScrub>(checkPaths[verb](name), { rate: parseSize(v.rate) }),
     }),
     outcome: () => `The check of volume ${name} has started. The Tasks page shows its progress.`,
   });
 }
 
-function stopCheck(verb: string, noun: string, name: string): Action {
+function stopCheck(verb: keyof typeof checkPaths, noun: string, name: string): Action {
   return define({
     title: `Stop the ${noun} of volume ${name}`,
     label: `Stop ${noun}`,
@@ -328,7 +331,7 @@ function stopCheck(verb: string, noun: string, name: string): Action {
     role: "operator",
     steps: () => ({
       args: args(`volume ${verb}`, [name], { stop: true }),
-      request: post<api.VolumeScrub>(route`/v1/volumes/${name}/${verb}`, { stop: true }),
+      request: post<api.VolumeScrub>(checkPaths[verb](name), { stop: true }),
     }),
     outcome: () => `The ${noun} of volume ${name} was stopped.`,
   });
@@ -397,7 +400,7 @@ export function handoverVolume(volume: api.Volume): Action {
     ],
     steps: (v) => ({
       args: args("volume handover", [volume.name], { to: v.to, stay: !!v.stay, force: !!v.force }),
-      request: post<api.VolumeHandover>(route`/v1/volumes/${volume.name}/handover`, {
+      request: post<api.VolumeHandover>(apiPath.volumesByNameHandover(volume.name), {
         to: v.to,
         stay: !!v.stay,
         force: !!v.force,
@@ -457,7 +460,7 @@ export function forcePromote(volume: api.Volume): Action {
         force: !!v.force,
         confirm: volume.name,
       }),
-      request: post<api.VolumeForce>(route`/v1/volumes/${volume.name}/force`, {
+      request: post<api.VolumeForce>(apiPath.volumesByNameForce(volume.name), {
         node: v.node,
         reason: v.reason,
         give_up: v.give_up,
@@ -483,7 +486,7 @@ export function deleteVolume(volume: Identity): Action {
     subject: sameVolume(volume),
     danger: true,
     confirm: { word: volume.name, warning: retentionWarning },
-    steps: () => ({ args: args("volume delete", [volume.name]), request: del(route`/v1/volumes/${volume.name}`) }),
+    steps: () => ({ args: args("volume delete", [volume.name]), request: del(apiPath.volumesByName(volume.name)) }),
     outcome: () => `Volume ${volume.name} was deleted.`,
   });
 }
@@ -520,7 +523,7 @@ export function undeleteVolume(volume: Pick<api.DeletedVolume, "name" | "uuid">)
     ],
     steps: (v) => ({
       args: args("volume undelete", [volume.uuid], { as: v.as }),
-      request: post<api.VolumeUndelete>(route`/v1/deleted-volumes/${volume.uuid}/undelete`, {
+      request: post<api.VolumeUndelete>(apiPath.deletedVolumesByNameUndelete(volume.uuid), {
         as: v.as,
         request_id: "",
       }),
@@ -540,7 +543,7 @@ export function eraseVolume(volume: api.DeletedVolume): Action {
     confirm: { word: volume.uuid, warning: "The data is lost permanently, and the volume can no longer be undeleted." },
     steps: () => ({
       args: args("volume delete", [volume.uuid], { now: true }),
-      request: del(route`/v1/deleted-volumes/${volume.uuid}`),
+      request: del(apiPath.deletedVolumesByName(volume.uuid)),
     }),
     outcome: () => `Volume ${volume.name} was erased.`,
   });
@@ -567,7 +570,7 @@ export function addReplica(volume: api.Volume): Action {
     fields: [newReplicaField(volume)],
     steps: (v) => ({
       args: args("volume replica add", [volume.name, v.node]),
-      request: post<api.ReplicaAdd>(route`/v1/volumes/${volume.name}/replicas`, { node: v.node }),
+      request: post<api.ReplicaAdd>(apiPath.volumesByNameReplicas(volume.name), { node: v.node }),
     }),
     outcome: () => `The new replica of volume ${volume.name} is being synchronized.`,
   });
@@ -584,7 +587,7 @@ export function replaceReplica(volume: api.Volume, node: string): Action {
     fields: [newReplicaField(volume)],
     steps: (v) => ({
       args: args("volume replica replace", [volume.name, node, v.node]),
-      request: post<api.ReplicaAdd>(route`/v1/volumes/${volume.name}/replicas`, { node: v.node, replaces: node }),
+      request: post<api.ReplicaAdd>(apiPath.volumesByNameReplicas(volume.name), { node: v.node, replaces: node }),
     }),
     outcome: () => `The replica on ${node} is being replaced.`,
   });
@@ -605,7 +608,7 @@ export function removeReplica(volume: api.Volume, node: string): Action {
     },
     steps: () => ({
       args: args("volume replica remove", [volume.name, node]),
-      request: del(route`/v1/volumes/${volume.name}/replicas/${node}`),
+      request: del(apiPath.volumesByNameReplicasByNode(volume.name, node)),
     }),
     outcome: () => `The replica on ${node} was removed.`,
   });

@@ -9,6 +9,7 @@ import { type Column, Table } from "../components/table";
 import { useGet, useMeasured } from "../data/hooks";
 import { type Result, withQuery } from "../data/topic";
 import { byteRate, bytes, compact, duration, latency, plural } from "../format";
+import * as apiPath from "../paths.gen";
 import { href, useParam } from "../router";
 import { Chart, type ChartProps, type Line } from "./plot";
 import { daysUntilFull, firstShown, longestPauses, total, type Values } from "./series";
@@ -27,7 +28,7 @@ export function Measured({ value, format }: { value: number | null | undefined; 
 /** useHistory returns the history of the range that the user has selected. */
 export function useHistory(subject: Subject): Result<History> {
   const [range] = useParam("range", "1h");
-  return useGet(withQuery("/v1/history", { ...subject, range }), 10);
+  return useGet(withQuery(apiPath.history, { ...subject, range }), 10);
 }
 
 /** RateStats shows the current IOPS, throughput and latency as three tiles. */
@@ -68,7 +69,7 @@ export function RateStats({ history }: { history: Result<History> }) {
 
 /** Forecast says when the disks of the cluster or of a node will be full. */
 export function Forecast({ node }: { node?: string }) {
-  const { data, error } = useGet<History>(withQuery("/v1/history", { node, range: "30d" }), 1800);
+  const { data, error } = useGet<History>(withQuery(apiPath.history, { node, range: "30d" }), 1800);
   if (!data) return <Unknown reason={error?.message ?? "The history is loading."} />;
   const days = daysUntilFull(data.series.time ?? [], data.series.used ?? [], data.series.size ?? []);
   if (days === undefined) return <span class="muted">A forecast needs 7 days of history.</span>;

@@ -1,6 +1,7 @@
 // The user's session, and the reasons why the user cannot make a change.
 
 import type { Role, WebSession } from "../api.gen";
+import * as apiPath from "../paths.gen";
 import { Store, useStore } from "../store";
 import { changes, get, sendOnce } from "./client";
 import { useSummary } from "./hooks";
@@ -16,7 +17,7 @@ export function useSession(): WebSession | undefined {
 
 /** refreshSession reads the session again. After a failure, the last session and its links stay. */
 export function refreshSession(): Promise<void> {
-  return get<WebSession>("/v1/web/session").then(
+  return get<WebSession>(apiPath.webSession).then(
     (value) => session.set(value),
     () => undefined,
   );

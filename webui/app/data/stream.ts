@@ -3,6 +3,7 @@
 
 import type { ErrorBody, WatchEvent } from "../api.gen";
 import { dateTime, sentence } from "../format";
+import * as apiPath from "../paths.gen";
 import { Store } from "../store";
 import { type APIError, get, responseError, toAPIError } from "./client";
 import { applyEvent, type TopicState } from "./topic";
@@ -20,7 +21,7 @@ const maxTopics = 32;
 const maxURL = 4096;
 
 /** summaryTopic is the topic with the cluster's health, which is always being watched. */
-export const summaryTopic = "/v1/summary";
+export const summaryTopic = apiPath.summary;
 
 const tooLarge: ErrorBody["error"] = {
   code: "usage",
@@ -152,7 +153,7 @@ function wantedURLs(): string[] {
     .filter(([, topic]) => !topic.invalid)
     .map(([url]) => url)
     .sort((a, b) => a.length - b.length || a.localeCompare(b));
-  while (urls.length > maxTopics || `/v1/watch?${queryOf(urls)}`.length > maxURL)
+  while (urls.length > maxTopics || `${apiPath.watch}?${queryOf(urls)}`.length > maxURL)
     topics.get(urls.pop() ?? "")?.state.set({ error: tooLarge });
   return urls;
 }
@@ -173,7 +174,11 @@ async function connect(): Promise<void> {
     const headers: Record<string, string> = { Accept: "text/event-stream" };
     if (resume.id) headers["Last-Event-ID"] = resume.id;
     // Unlike EventSource, fetch reveals why the server refuses a stream.
-    const response = await fetch(`/v1/watch?${query}`, { headers, signal: attempt.abort.signal, cache: "no-store" });
+    const response = await fetch(`${apiPath.watch}?${query}`, {
+      headers,
+      signal: attempt.abort.signal,
+      cache: "no-store",
+    });
     if (response.ok && response.body) {
       await read(response.body);
     } else {

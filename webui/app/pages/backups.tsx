@@ -10,6 +10,7 @@ import type { Column } from "../components/table";
 import { useGet } from "../data/hooks";
 import { anyOf, type Result, withQuery } from "../data/topic";
 import { bytes, isSet, sentence } from "../format";
+import * as apiPath from "../paths.gen";
 import { href } from "../router";
 import { Detail, LinkTo, menuColumn, Progress, ResultTable, taskTones } from "./parts";
 import { ScheduleCard } from "./schedules";
@@ -60,7 +61,7 @@ const jobColumns: Column<BackupJob>[] = [
 
 function useJobs(repository?: string) {
   return useGet<List<BackupJob>>(
-    withQuery("/v1/backup-jobs", { q: repository && anyOf("repository", [repository]) }),
+    withQuery(apiPath.backupJobs, { q: repository && anyOf("repository", [repository]) }),
     2,
   );
 }
@@ -165,7 +166,7 @@ const repositoryColumns: Column<Repository>[] = [
 ];
 
 function Repositories() {
-  const result = useGet<List<Repository>>("/v1/backup-repositories", 10);
+  const result = useGet<List<Repository>>(apiPath.backupRepositories, 10);
   const actions = (
     <>
       <ActionButton

@@ -8,6 +8,7 @@ import { Time } from "../components/status";
 import { type Column, Table } from "../components/table";
 import { useCurrent, useGet } from "../data/hooks";
 import { sentence } from "../format";
+import * as apiPath from "../paths.gen";
 import { Detail } from "./parts";
 
 function what(e: Erasure): string {
@@ -26,7 +27,7 @@ const columns: Column<Erasure>[] = [
 
 /** WaitingErasures shows the erasures that wait, and nothing if there are none and erasure is not paused. */
 export function WaitingErasures() {
-  const list = useCurrent(useGet<Erasures>("/v1/erasures", 10));
+  const list = useCurrent(useGet<Erasures>(apiPath.erasures, 10));
   if (!list?.paused && !list?.items?.length) return null;
   return (
     <Card

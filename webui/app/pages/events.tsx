@@ -14,6 +14,7 @@ import { get, toAPIError } from "../data/client";
 import { eventKey, mergeEvents } from "../data/events";
 import { type Result, withQuery } from "../data/topic";
 import { sentence } from "../format";
+import * as apiPath from "../paths.gen";
 import { useParam } from "../router";
 import { Detail } from "./parts";
 
@@ -32,7 +33,7 @@ function useEvents(): Result<{ events: NumberedEvent[]; missing: EventHistory["m
     let timer: number | undefined;
     let known: ClusterEvent[] | undefined;
     const read = async (last?: number): Promise<void> => {
-      const { events, missing } = await get<EventHistory>(withQuery("/v1/event-history", { last }));
+      const { events, missing } = await get<EventHistory>(withQuery(apiPath.eventHistory, { last }));
       const merged = mergeEvents(known ?? [], events ?? [], last);
       if (!merged) return read();
       known = merged;
@@ -188,11 +189,11 @@ const auditColumns: Column<AuditEntry>[] = [
 
 function Audit() {
   const [q] = useParam("q");
-  const read = async () => (await get<List<AuditEntry>>(withQuery("/v1/audit", { q, limit: keptAudit }))).items;
+  const read = async () => (await get<List<AuditEntry>>(withQuery(apiPath.audit, { q, limit: keptAudit }))).items;
   return (
     <ListTable
       label="Audit log"
-      path="/v1/audit"
+      path={apiPath.audit}
       sort="-seq"
       hint="Filter, such as name=ann or result!=ok"
       columns={auditColumns}

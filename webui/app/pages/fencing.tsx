@@ -10,6 +10,7 @@ import { type Column, ListTable, Table } from "../components/table";
 import { useList, useSummary } from "../data/hooks";
 import { outage } from "../data/stream";
 import { sentence } from "../format";
+import * as apiPath from "../paths.gen";
 import { useStore } from "../store";
 import { costOf } from "../topology/cost";
 import { NodeBadge } from "../topology/diagram";
@@ -25,7 +26,7 @@ const tabs = [
 /** useFenceEvents returns the events of one incarnation, the newest first. All nodes share one topic. */
 function useFenceEvents(event: string, node: string, incarnation: number): FenceEvent[] {
   const query = { q: `event=${event}`, sort: "-index", limit: 500 };
-  const all = useList<FenceEvent>("/v1/fence/history", query).data?.items ?? [];
+  const all = useList<FenceEvent>(apiPath.fenceHistory, query).data?.items ?? [];
   return all.filter((e) => e.node === node && e.incarnation === incarnation);
 }
 
@@ -109,8 +110,8 @@ function Watchdog({ node: { self_fence: f } }: { node: Node }) {
 
 function NodeMethods({ fences }: { fences: Fence[] }) {
   const lists = combine(
-    useList<Node>("/v1/nodes", { fields: "name,state,incarnation,stopped,drained,reset,self_fence" }),
-    useList<FenceMethods>("/v1/fence/methods"),
+    useList<Node>(apiPath.nodes, { fields: "name,state,incarnation,stopped,drained,reset,self_fence" }),
+    useList<FenceMethods>(apiPath.fenceMethods),
   );
   const impactOf = useImpact();
   const methodsOf = (n: Node) => lists.data?.[1].items.find((m) => m.node === n.name);
@@ -196,7 +197,7 @@ function Devices() {
   return (
     <ResultTable
       label="Fence devices"
-      result={useList<FenceDevice>("/v1/fence/devices")}
+      result={useList<FenceDevice>(apiPath.fenceDevices)}
       columns={deviceColumns}
       rowKey={(d) => d.name}
       empty={
@@ -238,7 +239,7 @@ const historyColumns: Column<FenceEvent>[] = [
 
 /** FencingPage shows the pending fences above the methods, the devices or the history. */
 export function FencingPage({ path: [tab] }: { path: string[] }) {
-  const pending = useList<Fence>("/v1/fence");
+  const pending = useList<Fence>(apiPath.fence);
   const fences = pending.data?.items ?? [];
   return (
     <Page
@@ -258,7 +259,7 @@ export function FencingPage({ path: [tab] }: { path: string[] }) {
         <Card flush>
           <ListTable
             label="Fence history"
-            path="/v1/fence/history"
+            path={apiPath.fenceHistory}
             sort="-index"
             columns={historyColumns}
             rowKey={(e) => `${e.index} ${e.node} ${e.event}`}

@@ -10,6 +10,7 @@ import { Badge, None, Time, type Tone } from "../components/status";
 import { type Column, Table } from "../components/table";
 import { useList, useLive, useSummary } from "../data/hooks";
 import { bytes, sentence } from "../format";
+import * as apiPath from "../paths.gen";
 import { href, navigate } from "../router";
 import { Detail, Links, LinkTo, menuColumn, ResultTable } from "./parts";
 
@@ -185,8 +186,8 @@ function FilesystemPage({ name, mounted }: { name: string; mounted: Filesystem[]
 }
 
 function FilesystemList({ mounted }: { mounted: Filesystem[] }) {
-  const managed = useList<ManagedFilesystem>("/v1/managed-filesystems");
-  const lockspaces = useList<Lockspace>("/v1/lockspaces");
+  const managed = useList<ManagedFilesystem>(apiPath.managedFilesystems);
+  const lockspaces = useList<Lockspace>(apiPath.lockspaces);
   const others = managed.data ? mounted.filter((m) => !managed.data?.items.some((fs) => fs.table === m.table)) : [];
   const open: Done = (_, values) => navigate(href("filesystems", values.name.trim()));
   const columns: Column<ManagedFilesystem>[] = [
@@ -277,6 +278,6 @@ function FilesystemList({ mounted }: { mounted: Filesystem[] }) {
 
 /** FilesystemsPage lists the filesystems or shows one managed filesystem. */
 export function FilesystemsPage({ path: [name] }: { path: string[] }) {
-  const mounted = useList<Filesystem>("/v1/filesystems").data?.items ?? [];
+  const mounted = useList<Filesystem>(apiPath.filesystems).data?.items ?? [];
   return name ? <FilesystemPage key={name} name={name} mounted={mounted} /> : <FilesystemList mounted={mounted} />;
 }

@@ -12,6 +12,7 @@ import { type Column, Table } from "../components/table";
 import { useList, useSummary } from "../data/hooks";
 import { type Result, withQuery } from "../data/topic";
 import { plural } from "../format";
+import * as apiPath from "../paths.gen";
 import { href } from "../router";
 import { type Connection, type HostRecord, type HostState, hostRecords, missingPaths, stateOf } from "./hosts/model";
 import { Paths } from "./hosts/paths";
@@ -25,12 +26,12 @@ type Row = HostRecord & HostState;
 function useHosts(): Result<Row[]> {
   const stale = !!useSummary().data?.stale;
   const lists = combine(
-    useList<Host>("/v1/hosts"),
-    useList<Disk>("/v1/disks"),
-    useList<Session>("/v1/sessions", { fields: "node,target,initiator,address" }),
-    useList<Volume>("/v1/volumes", { fields: "name,replicas,lv,luns" }),
-    useList<Target>("/v1/targets", { fields: "iqn,acl" }),
-    useList<Node>("/v1/nodes", { fields: "name,roles" }),
+    useList<Host>(apiPath.hosts),
+    useList<Disk>(apiPath.disks),
+    useList<Session>(apiPath.sessions, { fields: "node,target,initiator,address" }),
+    useList<Volume>(apiPath.volumes, { fields: "name,replicas,lv,luns" }),
+    useList<Target>(apiPath.targets, { fields: "iqn,acl" }),
+    useList<Node>(apiPath.nodes, { fields: "name,roles" }),
   );
   const data = useMemo(() => {
     if (!lists.data) return undefined;
@@ -232,7 +233,7 @@ function HostPage({ name }: { name: string }) {
 }
 
 function HostTabs({ tab }: { tab: string | undefined }) {
-  const refused = useList<RefusedLogin>("/v1/refused-logins");
+  const refused = useList<RefusedLogin>(apiPath.refusedLogins);
   const total = refused.data?.total;
   const tabs = [
     { href: "/hosts", label: "Hosts" },

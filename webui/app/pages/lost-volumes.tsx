@@ -8,6 +8,7 @@ import { Tags, Time } from "../components/status";
 import type { Column } from "../components/table";
 import { useGet } from "../data/hooks";
 import { bytes, sentence } from "../format";
+import * as apiPath from "../paths.gen";
 import { Detail, menuColumn, ResultTable } from "./parts";
 
 function origin({ set_aside: aside, cause }: LostVolume) {
@@ -37,7 +38,7 @@ export function LostVolumes({ tools }: { tools: ComponentChildren }) {
       <div class="table-tools">{tools}</div>
       <ResultTable
         label="Adoptable volumes"
-        result={useGet<List<LostVolume>>("/v1/lost-volumes", 30)}
+        result={useGet<List<LostVolume>>(apiPath.lostVolumes, 30)}
         columns={columns}
         rowKey={(v) => v.uuid}
         empty={

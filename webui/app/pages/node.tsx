@@ -13,6 +13,7 @@ import { useList, useLive, useSummary } from "../data/hooks";
 import { outage } from "../data/stream";
 import { anyOf } from "../data/topic";
 import { bytes, count, duration, isSet, sentence } from "../format";
+import * as apiPath from "../paths.gen";
 import { href, navigate } from "../router";
 import { useStore } from "../store";
 import { costOf, type NodeImpact, servicesOn } from "../topology/cost";
@@ -45,8 +46,8 @@ export function nodeActions(n: Node, impact: NodeImpact | undefined): MenuEntry[
 /** useImpact returns a function that returns what the loss of a node would cost, or undefined if that is unknown. */
 export function useImpact(): (node: Node) => NodeImpact | undefined {
   const summary = useSummary().data;
-  const volumes = useList<Volume>("/v1/volumes", { fields: "primary,isr,lv,health" }).data?.items;
-  const services = useList<Service>("/v1/services", { fields: "name,node,state" }).data?.items;
+  const volumes = useList<Volume>(apiPath.volumes, { fields: "primary,isr,lv,health" }).data?.items;
+  const services = useList<Service>(apiPath.services, { fields: "name,node,state" }).data?.items;
   if (!summary || summary.stale || !volumes || !services) return () => undefined;
   return (node) => ({ ...impactOf(node, summary.quorum, volumes), services: servicesOn(node, services) });
 }
@@ -69,7 +70,7 @@ export function IfItFails({ node, impact }: { node: Node; impact: NodeImpact | u
 /** DiskSpace shows how full the filesystem of a node's replicas is. */
 export function DiskSpace({ node }: { node: Node }) {
   // Unlike node.space, the capacity leaves out the blocks that are reserved for root, as the charts do.
-  const usage = useList<NodeCapacity>("/v1/capacity/nodes").data?.items.find((c) => c.node === node.name)?.volumes;
+  const usage = useList<NodeCapacity>(apiPath.capacityNodes).data?.items.find((c) => c.node === node.name)?.volumes;
   if (!isStorage(node)) return <None text="no storage role" />;
   const space = usage ?? node.space;
   if (!space) return notReported;
@@ -164,7 +165,7 @@ const portalColumns: Column<Portal>[] = [
 ];
 
 function Portals({ node }: { node: Node }) {
-  const result = useList<Portal>("/v1/portals", { q: anyOf("node", [node.name]) });
+  const result = useList<Portal>(apiPath.portals, { q: anyOf("node", [node.name]) });
   return (
     <Card title="Portals" actions={<ActionButton small action={actions.addPortal(node)} />} flush>
       <Loaded result={result}>

@@ -12,6 +12,7 @@ import { type Column, Table } from "../components/table";
 import { useGet, useList, useLive, useSummary } from "../data/hooks";
 import { quorumLost } from "../data/stream";
 import { bytes, count, duration, plural, sentence } from "../format";
+import * as apiPath from "../paths.gen";
 import { href } from "../router";
 import { useStore } from "../store";
 import { NodeBadge, Topology } from "../topology/diagram";
@@ -96,10 +97,10 @@ function QuorumCard({ summary: { quorum: q, stale } }: { summary: Summary }) {
 }
 
 function PlacementCard({ stale }: { stale: boolean }) {
-  const healing = useLive<SelfHealing>("/v1/self-healing");
-  const progress = useLive<Relocation>("/v1/rebalance").data;
+  const healing = useLive<SelfHealing>(apiPath.selfHealing);
+  const progress = useLive<Relocation>(apiPath.rebalance).data;
   const running = progress?.state === "running";
-  const plan = useGet<Relocation>(running || stale ? undefined : "/v1/rebalance/plan", 30);
+  const plan = useGet<Relocation>(running || stale ? undefined : apiPath.rebalancePlan, 30);
   const moves = plan.data?.moves?.length ?? 0;
   const unknown = (error?: { message: string }) => (
     <Unknown reason={stale ? "The cluster has no quorum." : sentence(error?.message ?? "the value is loading")} />
@@ -154,7 +155,7 @@ function PlacementCard({ stale }: { stale: boolean }) {
 function ForcedQuorum() {
   // The node contacts every member to make the plan, so the page requests it only on demand.
   const [open, setOpen] = useState(false);
-  const result = useGet<ForcePlan>(open ? "/v1/quorum/force" : undefined, 30);
+  const result = useGet<ForcePlan>(open ? apiPath.quorumForce : undefined, 30);
   return (
     <Card>
       <details class="advanced" onToggle={(event) => setOpen(event.currentTarget.open)}>
@@ -188,7 +189,7 @@ function ForcedQuorum() {
 function NodeList() {
   const summary = useSummary().data;
   const lost = useStore(quorumLost);
-  const nodes = useList<Node>("/v1/nodes", {
+  const nodes = useList<Node>(apiPath.nodes, {
     fields: "name,state,incarnation,vote,roles,portals,space,labels,stopped,drained,standby,old_workers",
   });
   return (

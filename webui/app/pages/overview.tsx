@@ -11,6 +11,7 @@ import { groupProblems } from "../data/problems";
 import { outage, quorumLost } from "../data/stream";
 import { withQuery } from "../data/topic";
 import { bytes, count, latency, plural } from "../format";
+import * as apiPath from "../paths.gen";
 import { href } from "../router";
 import { useStore } from "../store";
 import { Topology } from "../topology/diagram";
@@ -86,7 +87,7 @@ function exceptions(objects: Count, good: string, bad: string): { note: string; 
 
 /** FreeSpace shows how much more data new volumes can store, as `clusteradm capacity` does. */
 function FreeSpace() {
-  const result = useGet<Capacity>("/v1/capacity", 10);
+  const result = useGet<Capacity>(apiPath.capacity, 10);
   const capacity = useMeasured(result);
   if (!capacity) {
     const reason = result.error?.message ?? (result.data ? "The cluster has no quorum." : "The value is loading.");
@@ -134,8 +135,8 @@ function nextFailure({ quorum, stale, last_replica: last, unreplicated }: Summar
 
 function Outlook({ summary }: { summary: Summary }) {
   const query = { q: "write_p99_ns>0", sort: "-write_p99_ns", limit: 1 };
-  const rates = useGet<List<VolumeRates>>(withQuery("/v1/rates", query), 10);
-  const day = useGet<History>("/v1/history?range=24h", 10);
+  const rates = useGet<List<VolumeRates>>(withQuery(apiPath.rates, query), 10);
+  const day = useGet<History>(`${apiPath.history}?range=24h`, 10);
   const [measured, recorded] = [useMeasured(rates), useCurrent(day)];
   const slowest = measured?.items[0];
   const pause = recorded?.longest_failover;

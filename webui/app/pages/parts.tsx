@@ -10,6 +10,7 @@ import { type Column, Table } from "../components/table";
 import { useGet, useList } from "../data/hooks";
 import type { Result } from "../data/topic";
 import { byteRate, bytes, duration } from "../format";
+import * as apiPath from "../paths.gen";
 import { href } from "../router";
 
 /** LinkTo links to the page of an object, such as /volumes/db. */
@@ -70,8 +71,8 @@ export function combine<T extends unknown[]>(...results: { [K in keyof T]: Resul
  * loading. A failed read selects the usual number.
  */
 export function useDefaultReplicas(): number | undefined {
-  const nodes = useList<Node>("/v1/nodes", { fields: "name,roles,state" });
-  const { data, error } = useGet<Defaults>("/v1/defaults", 30);
+  const nodes = useList<Node>(apiPath.nodes, { fields: "name,roles,state" });
+  const { data, error } = useGet<Defaults>(apiPath.defaults, 30);
   if (!data && !error) return undefined;
   const configured = data?.replicas ?? 0;
   return nodes.data ? defaultReplicas(configured, nodes.data.items) : nodes.error && (configured || usualReplicas);

@@ -15,6 +15,7 @@ import { useList } from "../data/hooks";
 import { literal } from "../data/topic";
 import { sentence } from "../format";
 import { commandLink, objectPage } from "../links";
+import * as apiPath from "../paths.gen";
 import { useLocation } from "../router";
 
 const problemKey = (p: Problem) => `${p.code} ${p.name} ${p.what}`;
@@ -128,7 +129,7 @@ export function ProblemList({ problems, similar }: { problems: Problem[]; simila
 
 /** ObjectProblems shows the problems of one object, and nothing if it has none. */
 export function ObjectProblems({ kind, name }: { kind: string; name: string }) {
-  const result = useList<Problem>("/v1/problems", { q: `kind=${kind} name=${literal(name)}`, limit: 20 });
+  const result = useList<Problem>(apiPath.problems, { q: `kind=${kind} name=${literal(name)}`, limit: 20 });
   if (!result.error && !result.data?.total) return null;
   return (
     <Card flush>
@@ -161,7 +162,7 @@ export function ProblemsPage() {
       <Card flush>
         <ListTable
           label="Problems"
-          path="/v1/problems"
+          path={apiPath.problems}
           sort="-severity"
           columns={columns}
           rowKey={problemKey}

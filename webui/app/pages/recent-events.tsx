@@ -7,6 +7,7 @@ import { Time } from "../components/status";
 import { eventKey, notableEvents } from "../data/events";
 import { useGet } from "../data/hooks";
 import { sentence } from "../format";
+import * as apiPath from "../paths.gen";
 
 const shown = 4;
 
@@ -36,7 +37,7 @@ export function RecentEvents() {
   );
   return (
     <Card title="Recent events" actions={all} flush>
-      <Loaded result={useGet<EventHistory>(`/v1/event-history?last=${fetched}`, 5)}>
+      <Loaded result={useGet<EventHistory>(`${apiPath.eventHistory}?last=${fetched}`, 5)}>
         {({ events, missing }) => (
           <>
             <EventList events={notableEvents(events ?? [], shown)} />

@@ -9,6 +9,7 @@ import { Badge, None, Time } from "../components/status";
 import type { Column } from "../components/table";
 import { useList } from "../data/hooks";
 import { anyOf } from "../data/topic";
+import * as apiPath from "../paths.gen";
 import { Detail, menuColumn, ResultTable } from "./parts";
 
 function LastRun({ schedule }: { schedule: Schedule }) {
@@ -97,7 +98,7 @@ export function ScheduleCard({ jobs = [], actions, empty, children }: ScheduleCa
     <Card flush title="Schedules" actions={actions}>
       <ResultTable
         label="Schedules"
-        result={useList<Schedule>("/v1/schedules", { q: anyOf("job", jobs) })}
+        result={useList<Schedule>(apiPath.schedules, { q: anyOf("job", jobs) })}
         columns={columns}
         rowKey={(s) => s.name}
         empty={<Empty title={empty}>{children}</Empty>}

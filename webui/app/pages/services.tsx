@@ -12,6 +12,7 @@ import { Badge, None, Tags, Time, type Tone } from "../components/status";
 import { type Column, ListTable, Table } from "../components/table";
 import { useList, useLive, useSummary } from "../data/hooks";
 import { sentence } from "../format";
+import * as apiPath from "../paths.gen";
 import { href, navigate } from "../router";
 import { Detail, Links, LinkTo, menuColumn, ResultTable, useDefaultReplicas } from "./parts";
 
@@ -107,7 +108,7 @@ function Plan({ nodes }: { nodes: string[] }) {
     <Card flush title={`If ${node} fails`} actions={picker}>
       <ResultTable
         label="Placement after the failure"
-        result={useList<ServicePlan>("/v1/service-plan", { if: `${node} down` })}
+        result={useList<ServicePlan>(apiPath.servicePlan, { if: `${node} down` })}
         columns={planColumns}
         rowKey={(p) => p.service}
       />
@@ -242,8 +243,8 @@ function ServicePage({ name }: { name: string }) {
 }
 
 function ServiceList() {
-  const lock = useLive<ServiceLock>("/v1/service-lock").data;
-  const nodes = useList<Node>("/v1/nodes", { fields: "name,roles,state" }).data?.items ?? [];
+  const lock = useLive<ServiceLock>(apiPath.serviceLock).data;
+  const nodes = useList<Node>(apiPath.nodes, { fields: "name,roles,state" }).data?.items ?? [];
   const hosts = nodes.filter((n) => n.state === "online" && n.roles?.includes("host")).map((n) => n.name);
   const total = useSummary().data?.services.total;
   const open: Done = (_, values) => navigate(href("services", values.name.trim()));
@@ -275,7 +276,7 @@ function ServiceList() {
       <Card flush>
         <ListTable
           label="Services"
-          path="/v1/services"
+          path={apiPath.services}
           sort="name"
           columns={columns}
           rowKey={(s) => s.name}

@@ -10,6 +10,7 @@ import { Badge, None, type Tone, Unknown } from "../components/status";
 import { type Column, Table } from "../components/table";
 import { useList, useLive, useSummary } from "../data/hooks";
 import { bytes, sentence } from "../format";
+import * as apiPath from "../paths.gen";
 import { href, navigate } from "../router";
 import { Detail, LinkTo, menuColumn, ResultTable } from "./parts";
 import { ObjectProblems } from "./problems";
@@ -174,9 +175,9 @@ function SharePage({ name }: { name: string }) {
 }
 
 function ShareList() {
-  const shares = useList<Share>("/v1/shares");
-  const users = useList<ShareUser>("/v1/share-users");
-  const groups = useList<ShareGroup>("/v1/share-groups");
+  const shares = useList<Share>(apiPath.shares);
+  const users = useList<ShareUser>(apiPath.shareUsers);
+  const groups = useList<ShareGroup>(apiPath.shareGroups);
   const open: Done = (_, values) => navigate(href("shares", values.name.trim()));
   return (
     <Page

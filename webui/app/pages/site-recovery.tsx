@@ -8,6 +8,7 @@ import { type Column, Table } from "../components/table";
 import { useGet } from "../data/hooks";
 import { hasRole, useSession } from "../data/session";
 import { sentence } from "../format";
+import * as apiPath from "../paths.gen";
 import { Detail } from "./parts";
 
 const tones: Partial<Record<SiteItemState, Tone>> = { waiting: "warn", "no-backup": "warn", "left-out": "off" };
@@ -23,7 +24,7 @@ const columns: Column<SiteItem>[] = [
 
 /** SiteRecoveryCard shows the recovery of a lost site to an admin, and nothing if there is none. */
 export function SiteRecoveryCard() {
-  const { data } = useGet<SiteRecovery>(hasRole(useSession(), "admin") ? "/v1/site-recovery" : undefined, 10);
+  const { data } = useGet<SiteRecovery>(hasRole(useSession(), "admin") ? apiPath.siteRecovery : undefined, 10);
   if (!data?.items) return null;
   return (
     <Card flush title={`Recovery of cluster ${data.cluster}`}>

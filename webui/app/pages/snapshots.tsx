@@ -11,6 +11,7 @@ import { type Column, ListTable } from "../components/table";
 import { useCurrent, useGet, useLive, useSummary } from "../data/hooks";
 import { anyOf } from "../data/topic";
 import { bytes, latency, sentence } from "../format";
+import * as apiPath from "../paths.gen";
 import { href, navigate } from "../router";
 import { Detail, Links, LinkTo, menuColumn, Progress } from "./parts";
 import { ScheduleCard } from "./schedules";
@@ -80,7 +81,7 @@ function SnapshotTable({ volume }: { volume?: Volume }) {
   return (
     <ListTable
       label="Snapshots"
-      path="/v1/snapshots"
+      path={apiPath.snapshots}
       where={volume && anyOf("volume_uuid", [volume.uuid])}
       columns={columns.filter((c) => !volume || c.sort !== "volume")}
       rowKey={(s) => `${s.volume_uuid}/${s.id}`}

@@ -12,6 +12,7 @@ import { useGet, useLive, useSummary } from "../data/hooks";
 import { hasRole, useSession } from "../data/session";
 import { literal } from "../data/topic";
 import { plural, sentence } from "../format";
+import * as apiPath from "../paths.gen";
 import { href, navigate } from "../router";
 import { loginCommands } from "./hosts/login";
 import { SessionTable } from "./hosts/sessions";
@@ -103,7 +104,7 @@ function LUNTable({ target }: { target?: string }) {
   return (
     <ListTable
       label="LUNs"
-      path="/v1/luns"
+      path={apiPath.luns}
       where={target && `target=${literal(target)}`}
       fields="target,lun,volume,state,read_only,shared,wwid"
       sort={target ? "lun" : "target,lun"}
@@ -143,7 +144,7 @@ const accountColumns: Column<Account>[] = [
 
 function Accounts() {
   const allowed = hasRole(useSession(), "operator");
-  const accounts = useGet<List<Account>>(allowed ? "/v1/accounts" : undefined, 10);
+  const accounts = useGet<List<Account>>(allowed ? apiPath.accounts : undefined, 10);
   if (!allowed) return <Empty icon="user" title="Only operators and admins can list the accounts" />;
   return (
     <ResultTable
@@ -314,7 +315,7 @@ export function TargetsPage({ path: [first = ""] }: { path: string[] }) {
         {first === "" && (
           <ListTable
             label="Targets"
-            path="/v1/targets"
+            path={apiPath.targets}
             fields="iqn,tid,alias,luns,sessions,acl,incoming,outgoing,offline"
             sort="iqn"
             pageSize={25}

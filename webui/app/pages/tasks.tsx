@@ -9,6 +9,7 @@ import { type Column, ListTable } from "../components/table";
 import { useSummary } from "../data/hooks";
 import { bytes, sentence } from "../format";
 import { objectPage } from "../links";
+import * as apiPath from "../paths.gen";
 import { WaitingErasures } from "./erasures";
 import { Detail, Progress, taskTones } from "./parts";
 
@@ -77,7 +78,7 @@ export function TasksPage() {
       <Card flush title="In progress">
         <ListTable
           label="Tasks in progress"
-          path="/v1/tasks"
+          path={apiPath.tasks}
           where={`state!=${finished}`}
           columns={activeColumns}
           rowKey={(t) => t.id}
@@ -95,7 +96,7 @@ export function TasksPage() {
       <Card flush title="Finished">
         <ListTable
           label="Finished tasks"
-          path="/v1/tasks"
+          path={apiPath.tasks}
           param="finished"
           where={`state=${finished}`}
           sort="-ended"

@@ -14,6 +14,7 @@ import { toast } from "../components/toast";
 import { useGet, useList, useMeasured, useSummary } from "../data/hooks";
 import { anyOf, fitting, withQuery } from "../data/topic";
 import { bytes, compact, latency, plural, sentence } from "../format";
+import * as apiPath from "../paths.gen";
 import { href, navigate, useParam } from "../router";
 import { replicaState } from "../topology/diagram";
 import { LostVolumes } from "./lost-volumes";
@@ -45,9 +46,9 @@ export function VolumeTable(props: Pick<Parameters<typeof ListTable>[0], "where"
     fitting(names, bytes).length === names.length ? anyOf(field, names) : undefined;
   const some = names.length > 0;
   const query = { q: select("name", 3500), fields: "uuid,used,read_iops,write_iops,write_p99_ns" };
-  const rates = useMeasured(useGet<List<VolumeRates>>(some ? withQuery("/v1/rates", query) : undefined, 10))?.items;
-  const disks = useList<Disk>(some ? "/v1/disks" : undefined, { q: select("volume", 1500), fields: "volume,host" }).data
-    ?.items;
+  const rates = useMeasured(useGet<List<VolumeRates>>(some ? withQuery(apiPath.rates, query) : undefined, 10))?.items;
+  const disks = useList<Disk>(some ? apiPath.disks : undefined, { q: select("volume", 1500), fields: "volume,host" })
+    .data?.items;
   const rate = (v: Volume) => rates?.find((r) => r.uuid === v.uuid);
   const usedBy = (v: Volume) => {
     if (v.shares) return <Links page="shares" names={v.shares} prefix={v.shares.length > 1 ? "shares" : "share"} />;
@@ -117,7 +118,7 @@ export function VolumeTable(props: Pick<Parameters<typeof ListTable>[0], "where"
     <ListTable
       {...props}
       label="Volumes"
-      path="/v1/volumes"
+      path={apiPath.volumes}
       hint="Filter, such as db or primary=n1"
       sort="-health,name"
       columns={columns}
@@ -210,7 +211,7 @@ function VolumeList() {
         {view === "deleted" ? (
           <ListTable
             label="Deleted volumes"
-            path="/v1/deleted-volumes"
+            path={apiPath.deletedVolumes}
             sort="-deleted"
             columns={deletedColumns}
             rowKey={(v) => v.uuid}

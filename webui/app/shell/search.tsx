@@ -8,6 +8,7 @@ import { get } from "../data/client";
 import { literal, withQuery } from "../data/topic";
 import { plural } from "../format";
 import { objectPage } from "../links";
+import * as apiPath from "../paths.gen";
 import { navigate } from "../router";
 import { routes } from "../routes";
 
@@ -19,13 +20,13 @@ interface Hit {
 }
 
 const lists: [kind: IconName, path: string, field: string][] = [
-  ["volume", "/v1/volumes", "name"],
-  ["node", "/v1/nodes", "name"],
-  ["host", "/v1/hosts", "name"],
-  ["service", "/v1/services", "name"],
-  ["filesystem", "/v1/managed-filesystems", "name"],
-  ["share", "/v1/shares", "name"],
-  ["target", "/v1/targets", "iqn"],
+  ["volume", apiPath.volumes, "name"],
+  ["node", apiPath.nodes, "name"],
+  ["host", apiPath.hosts, "name"],
+  ["service", apiPath.services, "name"],
+  ["filesystem", apiPath.managedFilesystems, "name"],
+  ["share", apiPath.shares, "name"],
+  ["target", apiPath.targets, "iqn"],
 ];
 
 /** findObjects returns the first matches of each list, and the kinds whose list could not be read. */

@@ -9,6 +9,7 @@ import { Badge, type Tone, toneOf } from "../components/status";
 import { useList, useSummary } from "../data/hooks";
 import { anyOf, fitting } from "../data/topic";
 import { count, plural } from "../format";
+import * as apiPath from "../paths.gen";
 import { href } from "../router";
 import { type HostPaths, hostPaths, pathNodes, slotLinks, targetOf } from "./model";
 
@@ -39,8 +40,8 @@ function useHosts(volumes: Volume[], nodes: Node[]): { hosts: HostPaths[]; more:
   const partial = selected.length < targets.length;
   const q = anyOf("target", selected);
   const query = { q, sort: "initiator", limit: 200 };
-  const sessions = useList<Session>(q && "/v1/sessions", { ...query, fields: "node,target,initiator" });
-  const disks = useList<Disk>(q && "/v1/disks", { ...query, fields: "host,target,initiator" });
+  const sessions = useList<Session>(q && apiPath.sessions, { ...query, fields: "node,target,initiator" });
+  const disks = useList<Disk>(q && apiPath.disks, { ...query, fields: "host,target,initiator" });
   const none = (note: string) => ({ hosts: [], more: false, note });
   if (!q)
     return none(
@@ -184,8 +185,8 @@ function Diagram({ nodes, volumes, total }: { nodes: Node[]; volumes: Volume[]; 
 
 /** Topology is the diagram of one volume, or of the cluster with its least healthy volumes. */
 export function Topology({ volume }: { volume?: Volume }) {
-  const nodes = useList<Node>("/v1/nodes", { fields: "name,roles,state,vote,stopped,drained", sort: "name" });
-  const volumes = useList<Volume>(volume ? undefined : "/v1/volumes", {
+  const nodes = useList<Node>(apiPath.nodes, { fields: "name,roles,state,vote,stopped,drained", sort: "name" });
+  const volumes = useList<Volume>(volume ? undefined : apiPath.volumes, {
     fields: "name,health,primary,replicas,isr,luns,lv,members",
     q: "internal=false",
     sort: worstFirst,

@@ -9,6 +9,7 @@ import { useList, useSummary } from "../../data/hooks";
 import type { Result, Rows } from "../../data/topic";
 import { literal, withQuery } from "../../data/topic";
 import { bytes, count, sentence } from "../../format";
+import * as apiPath from "../../paths.gen";
 import { Detail, LinkTo, menuColumn, ResultTable } from "../parts";
 
 /** SessionTable lists all sessions, or those of one target or one initiator. */
@@ -39,7 +40,7 @@ export function SessionTable({ target, initiator }: { target?: string; initiator
   return (
     <ListTable
       label="Sessions"
-      path="/v1/sessions"
+      path={apiPath.sessions}
       param={target || initiator ? "sessions" : "q"}
       where={target ? `target=${literal(target)}` : initiator && `initiator=${literal(initiator)}`}
       fields="node,target,initiator,address,tsih,since,read_bytes,write_bytes"
@@ -97,7 +98,7 @@ function refusedMenu(targets: Target[]): Column<RefusedLogin> {
 
 /** RefusedTable lists refused logins. */
 export function RefusedTable({ result, pageSize }: { result: Result<Rows<RefusedLogin>>; pageSize?: number }) {
-  const targets = useList<Target>("/v1/targets", { fields: "iqn,acl" });
+  const targets = useList<Target>(apiPath.targets, { fields: "iqn,acl" });
   return (
     <ResultTable
       label="Refused logins"

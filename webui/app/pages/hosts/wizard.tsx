@@ -12,6 +12,7 @@ import { useList, useLive } from "../../data/hooks";
 import { hasRole, useSession } from "../../data/session";
 import { literal } from "../../data/topic";
 import { plural, sentence } from "../../format";
+import * as apiPath from "../../paths.gen";
 import { href, useLocation } from "../../router";
 import { pathNodes, targetOf } from "../../topology/model";
 import { combine, useDefaultReplicas } from "../parts";
@@ -57,16 +58,16 @@ function Choose({ context, onDone }: { context: DiskContext; onDone(outcome: Out
 function Progress({ host, values }: { host: string; values: Values }) {
   const name = diskVolume(values);
   const volume = useLive<Volume>(`/v1${href("volumes", name)}`).data;
-  const disk = useList<Disk>("/v1/disks", { q: `volume=${literal(name)} host=${literal(host)}` }).data?.items[0];
+  const disk = useList<Disk>(apiPath.disks, { q: `volume=${literal(name)} host=${literal(host)}` }).data?.items[0];
   const initiator = values.initiator ? host.toLowerCase() : disk?.initiator;
   const q = initiator && `initiator=${literal(initiator)}`;
   const targets = volume?.luns?.map(targetOf) ?? [];
-  const sessions = useList<Session>(q && "/v1/sessions", { q, fields: "node,target" }).data?.items ?? [];
-  const refused = useList<RefusedLogin>(q && "/v1/refused-logins", { q }).data?.items.find((r) =>
+  const sessions = useList<Session>(q && apiPath.sessions, { q, fields: "node,target" }).data?.items ?? [];
+  const refused = useList<RefusedLogin>(q && apiPath.refusedLogins, { q }).data?.items.find((r) =>
     targets.includes(r.target),
   );
   const connected = [...new Set(sessions.filter((s) => targets.includes(s.target)).map((s) => s.node))];
-  const nodes = useList<Node>("/v1/nodes", { fields: "name,roles" }).data?.items ?? [];
+  const nodes = useList<Node>(apiPath.nodes, { fields: "name,roles" }).data?.items ?? [];
   // A host needs only one session at a floating address.
   const paths = { expected: values.address ? connected : volume ? pathNodes(volume, nodes) : [], connected };
   const missing = missingPaths(paths);
@@ -100,11 +101,11 @@ function Progress({ host, values }: { host: string; values: Values }) {
 export function DiskWizard() {
   const params = useLocation().searchParams;
   const lists = combine(
-    useList<Host>("/v1/hosts"),
-    useList<Node>("/v1/nodes", { fields: "name,roles,state" }),
-    useList<Volume>("/v1/volumes", { fields: "uuid,luns" }),
-    useList<Disk>("/v1/disks", { fields: "target" }),
-    useList<Service>("/v1/services", { fields: "resources" }),
+    useList<Host>(apiPath.hosts),
+    useList<Node>(apiPath.nodes, { fields: "name,roles,state" }),
+    useList<Volume>(apiPath.volumes, { fields: "uuid,luns" }),
+    useList<Disk>(apiPath.disks, { fields: "target" }),
+    useList<Service>(apiPath.services, { fields: "resources" }),
     { data: useDefaultReplicas() },
   );
   const [done, setDone] = useState<{ outcome: Outcome; values: Values }>();

@@ -11,6 +11,7 @@ import { type Column, Table } from "../../components/table";
 import { useGet, useLive } from "../../data/hooks";
 import { useSession } from "../../data/session";
 import { duration, sentence } from "../../format";
+import * as apiPath from "../../paths.gen";
 import { Detail, LinkTo } from "../parts";
 
 const rebuildColumns: Column<Move>[] = [
@@ -34,7 +35,7 @@ const rebuildColumns: Column<Move>[] = [
 /** SelfHealingSettings shows the settings of self-healing and the lost replicas. */
 export function SelfHealingSettings() {
   return (
-    <Loaded result={useLive<SelfHealing>("/v1/self-healing")}>
+    <Loaded result={useLive<SelfHealing>(apiPath.selfHealing)}>
       {(healing) => (
         <>
           <Card title="Self-healing" actions={<ActionButton small action={act.configureSelfHealing(healing)} />}>
@@ -102,10 +103,10 @@ function UpgradeState({ upgrade: { format, missing } }: { upgrade: Upgrade }) {
 
 /** Cluster shows the progress of a rolling upgrade, and the configuration as a cluster.conf. */
 export function Cluster() {
-  const conf = useGet<ClusterConfExport>("/v1/cluster-conf");
+  const conf = useGet<ClusterConfExport>(apiPath.clusterConf);
   return (
     <>
-      <Loaded result={useGet<Upgrade>("/v1/upgrade", 10)}>
+      <Loaded result={useGet<Upgrade>(apiPath.upgrade, 10)}>
         {(upgrade) => (
           <>
             <UpgradeState upgrade={upgrade} />

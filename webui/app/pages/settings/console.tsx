@@ -9,6 +9,7 @@ import { Loaded } from "../../components/result";
 import { Badge, Time } from "../../components/status";
 import { type Column, Table } from "../../components/table";
 import { useGet } from "../../data/hooks";
+import * as apiPath from "../../paths.gen";
 import { Detail, menuColumn } from "../parts";
 
 const columns: Column<WebConsole>[] = [
@@ -33,7 +34,7 @@ const columns: Column<WebConsole>[] = [
 /** Console shows the certificate of each node's console, and the accepted host names. */
 export function Console() {
   return (
-    <Loaded result={useGet<WebStatus>("/v1/web/status", 10)}>
+    <Loaded result={useGet<WebStatus>(apiPath.webStatus, 10)}>
       {(status) => (
         <>
           <Card flush title="Consoles">

@@ -5,6 +5,7 @@ import type { Credential } from "../../api.gen";
 import { Card, Empty } from "../../components/layout";
 import { Badge, Time, type Tone } from "../../components/status";
 import { type Column, ListTable } from "../../components/table";
+import * as apiPath from "../../paths.gen";
 import { Detail, menuColumn } from "../parts";
 
 const tones: Record<string, Tone> = { valid: "ok", expiring: "warn", expired: "bad" };
@@ -40,7 +41,7 @@ export function Credentials() {
     <Card flush title="Certificates and tokens">
       <ListTable
         label="Credentials"
-        path="/v1/credentials"
+        path={apiPath.credentials}
         sort="kind,name"
         columns={columns}
         rowKey={(c) => c.id}

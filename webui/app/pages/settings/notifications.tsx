@@ -8,6 +8,7 @@ import { Badge, Time } from "../../components/status";
 import type { Column } from "../../components/table";
 import { useList } from "../../data/hooks";
 import { duration } from "../../format";
+import * as apiPath from "../../paths.gen";
 import { Detail, menuColumn, ResultTable } from "../parts";
 
 const columns: Column<Receiver>[] = [
@@ -57,7 +58,7 @@ export function Notifications() {
     <Card flush title="Receivers" actions={actions}>
       <ResultTable
         label="Receivers"
-        result={useList<Receiver>("/v1/receivers")}
+        result={useList<Receiver>(apiPath.receivers)}
         columns={columns}
         rowKey={(r) => r.name}
         empty={

@@ -9,6 +9,7 @@ import { Badge, None, Time } from "../../components/status";
 import { type Column, Table } from "../../components/table";
 import { useGet, useList } from "../../data/hooks";
 import { hasRole, useSession } from "../../data/session";
+import * as apiPath from "../../paths.gen";
 import { combine, Detail, menuColumn, ResultTable } from "../parts";
 
 function Logins({ own }: { own: string | undefined }) {
@@ -26,7 +27,7 @@ function Logins({ own }: { own: string | undefined }) {
     <Card flush title="Open sessions">
       <ResultTable
         label="Open sessions"
-        result={useGet<List<WebLogin>>("/v1/web/sessions", 10)}
+        result={useGet<List<WebLogin>>(apiPath.webSessions, 10)}
         columns={columns}
         rowKey={(l) => l.id}
         pageSize={10}
@@ -38,7 +39,7 @@ function Logins({ own }: { own: string | undefined }) {
 /** Users lists the users of the console and of the API. */
 export function Users() {
   const session = useSession();
-  const lists = combine(useList<User>("/v1/users"), useGet<List<WebUser>>("/v1/web/users", 10));
+  const lists = combine(useList<User>(apiPath.users), useGet<List<WebUser>>(apiPath.webUsers, 10));
   const web = (u: User) => lists.data?.[1].items.find((w) => w.name === u.name);
   const columns: Column<User>[] = [
     { header: "User", sort: "name", cell: (u) => u.name },
