@@ -220,9 +220,8 @@ func (w *scrubWorker) advance(ctx context.Context, finished *api.RunItem) error 
 // has not started, or was lost with its primary.
 func (w *scrubWorker) attempt(v *storage.Volume) (last api.Scrub, served bool) {
 	last, served = w.LastScrub(v, w.slot.Compare)
-	// A new primary continues the scrub, but it may also report an older one of its own.
-	continued := w.Format() >= clusterformat.VerificationProgress && (last.State == "running" || !last.Began.Before(w.began))
-	if w.slot.Attempts == 0 || w.slot.Primary != v.Config.Primary && !continued || last.Began.Equal(w.slot.Before) {
+	lost := w.slot.Primary != v.Config.Primary && w.Format() < clusterformat.VerificationProgress
+	if w.slot.Attempts == 0 || lost || last.Began.Equal(w.slot.Before) {
 		return api.Scrub{}, served
 	}
 	return last, served
