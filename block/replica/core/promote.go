@@ -45,7 +45,7 @@ type promotionState struct {
 	lastEpochLed uint64
 	// handedOver is set from a handover until the record names another primary or a term begins.
 	handedOver bool
-	// retryHandoverAt is the earliest time to retry a handover that was not accepted.
+	// retryHandoverAt is the earliest time to retry a handover that was not accepted. It is 0 before the first attempt.
 	retryHandoverAt env.Boot
 	// handoverSuspended is set while no handover may begin; see SuspendHandover.
 	handoverSuspended bool
@@ -452,6 +452,12 @@ func (m *Member) successor() *peer {
 	return nil
 }
 
+// These are the times between the starts of two attempts of a handover.
+const (
+	firstHandoverRetryLeases = 3
+	handoverRetry            = time.Minute
+)
+
 // handover transfers the volume to the successor. This replica stops accepting requests,
 // completes those in progress, and sends a release. The new primary then does not have to wait for
 // leases to expire.
@@ -464,8 +470,12 @@ func (m *Member) handover() {
 		if m.successor() == nil {
 			return
 		}
-		// Do not retry a declined handover immediately, because each attempt resets the sessions.
-		tm.phase, m.promotion.retryHandoverAt = handingOver, m.now.Add(time.Minute)
+		// Each attempt resets the sessions, so only the first one is repeated soon. Its successor may merely have stalled.
+		pause := handoverRetry
+		if m.promotion.retryHandoverAt == 0 {
+			pause = min(firstHandoverRetryLeases*m.ttl, pause)
+		}
+		tm.phase, m.promotion.retryHandoverAt = handingOver, m.now.Add(pause)
 		tm.handoverAt = m.now
 		m.sendBeacon()
 	}

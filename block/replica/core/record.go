@@ -59,6 +59,8 @@ func (m *Member) applyRecord(c Config) {
 		}
 	} else if m.promotion.handedOver && m.now < m.promotion.notBefore {
 		m.promotion.retryHandoverAt = 0 // the successor has not declined; this change has invalidated its request
+	} else if c.Preferred != "" && c.Preferred != old.Preferred {
+		m.promotion.retryHandoverAt = 0 // a new request does not wait for the failure of an earlier one
 	}
 	m.promotion.release = nil
 	switch {
