@@ -52,7 +52,7 @@ func scrubAsPass(s integrity.Scrub) replica.Verify {
 func (p Pass) With(reported replica.Verify) Pass {
 	same, working := reported.Began.Equal(p.Began), reported.State == "running" && !reported.Interrupted
 	switch {
-	case !same && (working || reported.Began.After(p.Began)):
+	case !same && (working || p.State != "running" && reported.Began.After(p.Began)): // the clocks of two primaries may differ
 		return Pass{Verify: reported}
 	case p.State != "running":
 	case same && (!reported.Interrupted || reported.Done >= p.Done):

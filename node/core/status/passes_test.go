@@ -20,6 +20,7 @@ func TestPassWithReport(t *testing.T) {
 		"end":                              {running, done, done},
 		"new primary":                      {running, none, pass(5, "running", 10, true)},
 		"new primary with an older result": {running, pass(4, "done", 99, false), pass(5, "running", 10, true)},
+		"new primary with a fast clock":    {running, pass(6, "done", 99, false), pass(5, "running", 10, true)},
 		"primary that ran an earlier part": {running, pass(5, "running", 3, true), pass(5, "running", 10, true)},
 		"result after a handover":          {done, none, done},
 		"stopped while it waited":          {stopped, pass(5, "running", 10, true), stopped},
