@@ -13,7 +13,6 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 
 	"golang.org/x/sys/unix"
@@ -134,7 +133,7 @@ func (d Dir) inspect() (was, now record, err error) {
 			filepath.Join(d.Path, acceptFile))
 	}
 	// A bind mount of an empty mount point keeps its place, and a mistaken storage.dir has another path.
-	if was.OwnDisk && !now.OwnDisk && now.Identity != was.Identity && !d.accepted() && (was.Path == d.Path || !d.hasReplicas()) {
+	if was.OwnDisk && !now.OwnDisk && now.Identity != was.Identity && !d.accepted() {
 		return was, now, fmt.Errorf("%w: the replicas were on a disk of their own at %s, but %s is on the system disk; mount the "+
 			"disk or correct storage.dir, or to store replicas on the system disk: touch %s", ErrUnmounted, was.Path, d.Path,
 			filepath.Join(d.Path, acceptFile))
@@ -143,12 +142,6 @@ func (d Dir) inspect() (was, now record, err error) {
 		now = record{}
 	}
 	return was, now, nil
-}
-
-// hasReplicas reports whether the directory has the data of a replica, which an operator may have moved there.
-func (d Dir) hasReplicas() bool {
-	entries, _ := os.ReadDir(d.Path) // an unreadable directory has no usable replica
-	return slices.ContainsFunc(entries, func(e fs.DirEntry) bool { return strings.HasSuffix(e.Name(), ".img") })
 }
 
 // isOwnDisk reports whether the filesystem at mount is neither the root filesystem nor the one at dataMount.

@@ -96,11 +96,16 @@ func TestReplicasAreMovedToAnotherPathOnTheSystemDisk(t *testing.T) {
 	m := newMachine(t)
 	m.mount("a")
 	m.expect("the first disk", nil)
+	old := os.DirFS(m.Path)
 	m.Path, m.mounted = t.TempDir(), "root"
-	if err := os.WriteFile(filepath.Join(m.Path, "volume.img"), nil, 0o600); err != nil {
+	if err := os.WriteFile(filepath.Join(m.Path, "stale.img"), nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	m.expect("the new path has a replica", nil)
+	m.expect("the new path has only a forgotten replica", ErrUnmounted)
+	if err := os.CopyFS(m.Path, old); err != nil {
+		t.Fatal(err)
+	}
+	m.expect("the files of the disk were copied", nil)
 }
 
 func TestDirectoryIsCopied(t *testing.T) {

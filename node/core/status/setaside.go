@@ -70,7 +70,7 @@ func SetAsideProblems(p View) (out []api.Problem) {
 		if r.Unmounted != "" {
 			out = append(out, api.Problem{Severity: api.HealthDegraded, Code: api.ProblemNodeStorageUnmounted, Kind: "node",
 				Name: node, What: "node " + node + " does not use its volume directory", Cause: r.Unmounted,
-				Action:  "mount the data disk on " + node + "; the node then continues automatically",
+				Action:  "mount the data disk on " + node + ", or correct storage.dir; the node then continues automatically",
 				Command: advice.Run("node show %s", node)})
 		}
 		for _, s := range r.Oldest {
