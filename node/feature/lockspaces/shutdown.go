@@ -39,11 +39,17 @@ var shutdownTargets = map[string]int{"poweroff.target": unix.LINUX_REBOOT_CMD_PO
 // endStuckShutdown continues a shutdown that waits for nothing but a stopped lockspace. It first gives up the
 // units that wait, so that those behind them stop in order, and finally stops the machine.
 func (lo *lockspaces) endStuckShutdown(ctx context.Context) {
+	dirs := gfs2Directories{}
 	for progress, begun := lo.Clock.Now(), false; lo.Clock.Sleep(ctx, 2*time.Second) == nil; {
 		var target string
 		var giveUp []string
-		if lo.LeaseLeft() <= 0 && hasSharedMounts() && systemd.Stopping(ctx) {
-			target, giveUp = stuckShutdown(systemd.Jobs(ctx), append(blockedUnits("/proc"), gfs2MountUnits(ctx)...))
+		if hasSharedMounts() {
+			dirs.update(mountTable())
+			if lo.LeaseLeft() <= 0 && systemd.Stopping(ctx) {
+				target, giveUp = stuckShutdown(systemd.Jobs(ctx), append(blockedUnits("/proc"), dirs.units(showMountUnits(ctx))...))
+			}
+		} else {
+			clear(dirs)
 		}
 		patience := leasePatience
 		if self, known := lo.Record(lo.Self().Node); begun || known && !self.Active() {
@@ -114,19 +120,46 @@ func blockedUnits(proc string) (units []string) {
 	return units
 }
 
-// gfs2MountUnits returns the mount units of GFS2. An unmount that waits for the
+// gfs2Directories is the set of directories on which GFS2 was the last filesystem to be mounted. An unmount
+// leaves the mount table before it waits, and systemd then no longer shows the type of its unit.
+type gfs2Directories map[string]bool
+
+// update adds the mounts of GFS2 in a mount table, and removes the directories that have another filesystem now.
+func (d gfs2Directories) update(table string) {
+	for _, m := range mounttable.Parse(table, nil) {
+		if m.FSType == "gfs2" {
+			d[m.Mountpoint] = true
+		} else if m.FSType != "autofs" {
+			delete(d, m.Mountpoint)
+		}
+	}
+}
+
+// units returns the mount units of GFS2 in the output of showMountUnits. An unmount that waits for the
 // writeback of its cached data has no function of GFS2 on its stack.
-func gfs2MountUnits(ctx context.Context) (units []string) {
-	shown, _ := run.Output(ctx, "systemctl", "show", "--property=Id,Type", "*.mount") // the units' timeouts then apply
-	for properties := range strings.SplitSeq(shown, "\n\n") {
-		fields := strings.Fields(properties)
-		for _, field := range fields {
-			if unit, isID := strings.CutPrefix(field, "Id="); isID && slices.Contains(fields, "Type=gfs2") {
-				units = append(units, unit)
-			}
+func (d gfs2Directories) units(shown string) (units []string) {
+	for unit := range strings.SplitSeq(shown, "\n\n") {
+		properties := map[string]string{}
+		for line := range strings.SplitSeq(unit, "\n") {
+			key, value, _ := strings.Cut(line, "=")
+			properties[key] = value
+		}
+		if fsType := properties["Type"]; fsType == "gfs2" || fsType == "" && d[properties["Where"]] {
+			units = append(units, properties["Id"])
 		}
 	}
 	return units
+}
+
+func showMountUnits(ctx context.Context) string {
+	shown, _ := run.Output(ctx, "systemctl", "show", "--property=Id,Type,Where", "*.mount") // the units' timeouts then apply
+	return shown
+}
+
+// mountTable returns the mount table, or "" if it is unreadable.
+func mountTable() string {
+	table, _ := os.ReadFile("/proc/self/mountinfo") // the callers then act on no mount
+	return string(table)
 }
 
 // stopMachine syncs every filesystem but GFS2, and calls reboot(2) with a command.
@@ -144,9 +177,8 @@ func (lo *lockspaces) stopMachine(ctx context.Context, command int) {
 }
 
 func syncOtherFilesystems() {
-	table, _ := os.ReadFile("/proc/self/mountinfo") // the filesystems then recover as after a power loss
 	var wg sync.WaitGroup
-	for _, m := range mounttable.Parse(string(table), nil) {
+	for _, m := range mounttable.Parse(mountTable(), nil) {
 		if m.FSType == "gfs2" || m.FSType == "autofs" {
 			continue
 		}

@@ -3,6 +3,7 @@ package lockspaces
 import (
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 )
@@ -39,5 +40,23 @@ func TestStuckShutdown(t *testing.T) {
 		if got := strings.Join(append([]string{target}, giveUp...), " "); got != want {
 			t.Errorf("with the jobs\n%s\nthe target and the jobs to give up are %q, want %q", jobs, got, want)
 		}
+	}
+}
+
+func TestAnUnmountOfGFS2IsRecognizedAfterItHasLeftTheMountTable(t *testing.T) {
+	t.Parallel()
+	dirs := gfs2Directories{}
+	dirs.update(`20 1 0:30 / /srv/a\040b rw - autofs systemd-1 rw
+21 20 253:0 / /srv/a\040b rw - gfs2 /dev/dm-0 rw
+22 1 253:1 / /srv/reused rw - gfs2 /dev/dm-1 rw
+23 1 8:1 / /srv/local rw - ext4 /dev/sda1 rw
+`)
+	dirs.update(`20 1 0:30 / /srv/a\040b rw - autofs systemd-1 rw
+24 1 8:2 / /srv/reused rw - xfs /dev/sda2 rw
+`)
+	const shown = "Where=/srv/a b\nType=\nId=detached.mount\n\nWhere=/srv/reused\nType=\nId=reused.mount\n\n" +
+		"Where=/srv/local\nType=\nId=local.mount\n\nWhere=/srv/fstab\nType=gfs2\nId=fstab.mount\n"
+	if got, want := dirs.units(shown), []string{"detached.mount", "fstab.mount"}; !slices.Equal(got, want) {
+		t.Errorf("the units of GFS2 are %q, want %q", got, want)
 	}
 }
