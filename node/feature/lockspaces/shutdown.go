@@ -2,6 +2,7 @@ package lockspaces
 
 import (
 	"context"
+	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -120,18 +121,25 @@ func blockedUnits(proc string) (units []string) {
 	return units
 }
 
-// gfs2Directories is the set of directories on which GFS2 was the last filesystem to be mounted. An unmount
-// leaves the mount table before it waits, and systemd then no longer shows the type of its unit.
+// gfs2Directories holds the directories on which GFS2 is or was mounted. An unmount leaves the mount table before
+// it waits, and systemd then no longer shows the type of its unit. The value is false if another filesystem was
+// mounted there at the same time. An unmount of that directory may be saving the other filesystem's data.
 type gfs2Directories map[string]bool
 
 // update adds the mounts of GFS2 in a mount table, and removes the directories that have another filesystem now.
 func (d gfs2Directories) update(table string) {
+	gfs2, others := map[string]bool{}, map[string]bool{}
 	for _, m := range mounttable.Parse(table, nil) {
 		if m.FSType == "gfs2" {
-			d[m.Mountpoint] = true
+			gfs2[m.Mountpoint] = true
 		} else if m.FSType != "autofs" {
-			delete(d, m.Mountpoint)
+			others[m.Mountpoint] = true
 		}
+	}
+	maps.DeleteFunc(d, func(dir string, alone bool) bool { return alone && others[dir] })
+	for dir := range gfs2 {
+		alone, known := d[dir]
+		d[dir] = !others[dir] && (alone || !known)
 	}
 }
 
@@ -144,7 +152,8 @@ func (d gfs2Directories) units(shown string) (units []string) {
 			key, value, _ := strings.Cut(line, "=")
 			properties[key] = value
 		}
-		if fsType := properties["Type"]; fsType == "gfs2" || fsType == "" && d[properties["Where"]] {
+		alone, known := d[properties["Where"]]
+		if alone && slices.Contains([]string{"gfs2", "", "auto", "none"}, properties["Type"]) || !known && properties["Type"] == "gfs2" {
 			units = append(units, properties["Id"])
 		}
 	}

@@ -50,13 +50,18 @@ func TestAnUnmountOfGFS2IsRecognizedAfterItHasLeftTheMountTable(t *testing.T) {
 21 20 253:0 / /srv/a\040b rw - gfs2 /dev/dm-0 rw
 22 1 253:1 / /srv/reused rw - gfs2 /dev/dm-1 rw
 23 1 8:1 / /srv/local rw - ext4 /dev/sda1 rw
+25 1 253:2 / /srv/stacked rw - gfs2 /dev/dm-2 rw
+26 25 8:3 / /srv/stacked rw - ext4 /dev/sda3 rw
+27 1 253:3 / /srv/auto rw - gfs2 /dev/dm-3 rw
 `)
 	dirs.update(`20 1 0:30 / /srv/a\040b rw - autofs systemd-1 rw
 24 1 8:2 / /srv/reused rw - xfs /dev/sda2 rw
+25 1 253:2 / /srv/stacked rw - gfs2 /dev/dm-2 rw
 `)
 	const shown = "Where=/srv/a b\nType=\nId=detached.mount\n\nWhere=/srv/reused\nType=\nId=reused.mount\n\n" +
-		"Where=/srv/local\nType=\nId=local.mount\n\nWhere=/srv/fstab\nType=gfs2\nId=fstab.mount\n"
-	if got, want := dirs.units(shown), []string{"detached.mount", "fstab.mount"}; !slices.Equal(got, want) {
+		"Where=/srv/local\nType=\nId=local.mount\n\nWhere=/srv/fstab\nType=gfs2\nId=fstab.mount\n\n" +
+		"Where=/srv/stacked\nType=gfs2\nId=stacked.mount\n\nWhere=/srv/auto\nType=auto\nId=auto.mount\n"
+	if got, want := dirs.units(shown), []string{"detached.mount", "fstab.mount", "auto.mount"}; !slices.Equal(got, want) {
 		t.Errorf("the units of GFS2 are %q, want %q", got, want)
 	}
 }
