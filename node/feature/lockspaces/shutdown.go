@@ -46,7 +46,7 @@ func (lo *lockspaces) endStuckShutdown(ctx context.Context) {
 		var giveUp []string
 		if hasSharedMounts() {
 			dirs.update(mountTable())
-			if lo.LeaseLeft() <= 0 && systemd.Stopping(ctx) {
+			if lo.LeaseLeft() <= 0 && !dlmc.ControldRuns() && systemd.Stopping(ctx) {
 				target, giveUp = stuckShutdown(systemd.Jobs(ctx), append(blockedUnits("/proc"), dirs.units(showMountUnits(ctx))...))
 			}
 		} else {
@@ -72,10 +72,10 @@ func (lo *lockspaces) endStuckShutdown(ctx context.Context) {
 	}
 }
 
-// hasSharedMounts reports whether the kernel has a GFS2 filesystem whose locks this cluster controls.
+// hasSharedMounts reports whether the kernel has a GFS2 filesystem with a lockspace.
 func hasSharedMounts() bool {
 	mounts, _ := kernelstate.ListGFS2("/") // the keeper of the claims logs this error
-	return slices.ContainsFunc(mounts, func(m kernelstate.GFS2) bool { return m.HasLockspace() }) && !dlmc.ControldRuns()
+	return slices.ContainsFunc(mounts, func(m kernelstate.GFS2) bool { return m.HasLockspace() })
 }
 
 // lastUnits stop after the applications, and are followed only by the storage stack and the network. Those must
