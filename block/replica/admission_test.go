@@ -43,10 +43,15 @@ func occupy(b *budget.Budget, direction budget.Direction) (free func()) {
 	}
 }
 
+// writeOnPrimary writes in pieces, because a busy machine cannot replicate many MiB within the time that a
+// replica has for one acknowledgment.
 func (l *lab) writeOnPrimary(p []byte, off int64) {
 	l.t.Helper()
-	if err := l.serving().v.Device().WriteAt(l.t.Context(), p, off, block.FUA); err != nil {
-		l.t.Fatal(err)
+	for piece := range slices.Chunk(p, 256<<10) {
+		if err := l.serving().v.Device().WriteAt(l.t.Context(), piece, off, block.FUA); err != nil {
+			l.t.Fatal(err)
+		}
+		off += int64(len(piece))
 	}
 }
 
@@ -114,6 +119,7 @@ func TestVerifyContinues(t *testing.T) {
 		l.start(name, true)
 	}
 	l.writeOnPrimary(fill(1, 16<<20), 0)
+	l.inSync(3)
 	primary := l.serving()
 	damage := func(off int64) {
 		if err := l.nodes["c"].store.WriteAt(t.Context(), fill(9, 4096), off, 0); err != nil {
