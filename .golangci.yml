@@ -3,7 +3,7 @@ version: "2"
 
 run:
   # No test of `make check` has the tags bench and s3, so only the linter compiles those files.
-  build-tags: [invariants, bench, s3]
+  build-tags: [mutations, invariants, bench, s3]
   allow-parallel-runners: true
   # There is no timeout, because it would include the compilation of every package and its tests.
 
@@ -31,7 +31,7 @@ linters:
           list-mode: lax
           files: ["!$test", "!${base-path}/test/**"]
           deny:
-            - {pkg: testing$, desc: "testing registers flags and assertions in the product; helpers for tests live in packages named XXXtest or internal/testXXX, and in test/"}
+            - {pkg: testing$, desc: "testing registers flags and assertions in the product; helpers for tests live in packages named XXXtest, in internal/testkit and in test/"}
 
         pure-cores:
           list-mode: lax
@@ -44,7 +44,7 @@ linters:
             - "${base-path}/dlm/wire/**"
             - "${base-path}/gfs/ondisk/**"
             - "${base-path}/membership/fsm/**"
-            - "${base-path}/internal/fsrecord/**"
+            - "${base-path}/internal/shareddisk/fsrecord/**"
             - "${base-path}/block/replica/core/**"
             - "${base-path}/node/core/status/**"
             - "${base-path}/node/core/placement/**"

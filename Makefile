@@ -21,14 +21,16 @@ TIMEOUT  := 24h
 
 # With -trimpath, the build cache does not depend on the directory, so clones share it. Go's own
 # version stamp is off because VERSION names the commit, and because git refuses to read a clone
-# of another user. The variable also reaches the builds that tests start.
-BUILDFLAGS := -trimpath -buildvcs=false
+# of another user. No binary keeps debug information, so the compiler saves the tenth of its time that
+# it would spend on that. The variable also reaches the builds that tests start.
+BUILDFLAGS := -trimpath -buildvcs=false -gcflags=all=-dwarf=false
 export GOFLAGS := $(filter-out $(BUILDFLAGS),$(shell $(GO) env GOFLAGS)) $(BUILDFLAGS)
 
 TOOL    := $(GO) tool -modfile=tools/go.mod
 TESTSUM := bin/tools/testsum
-# The assertions of internal/assert/invariants cost too much for production, and are on in the tests.
-TAGS    := invariants
+# The tests have the assertions and switches of internal/assert, which the product lacks. Each other set of tags
+# would compile most of the tree again, so the linter and the daemons of test clusters have these tags too.
+TAGS    := mutations,invariants
 # The linter includes vet. newsession gives each test binary a fair share of the CPU. The programs that
 # tests build have no cgo, like the packaged ones, so they share the compiled packages of `make build`.
 GOTEST  := $(GO) test -json -vet=off -tags $(TAGS) -count=1 -exec 'env CGO_ENABLED=0 "$(CURDIR)/bin/tools/newsession"'
@@ -151,7 +153,7 @@ testsum:
 # have other files, with the opposite tags.
 .PHONY: vet
 vet: ## vet the files that the linter's build tags leave out
-	$(GO) vet -tags mutations,purego,race $$($(GO) list -tags $(TAGS),bench,s3 \
+	$(GO) vet -tags purego,race $$($(GO) list -tags $(TAGS),bench,s3 \
 	  -f '{{if .IgnoredGoFiles}}{{.ImportPath}}{{end}}' ./... | grep -v /test/bench/)
 
 .PHONY: prove

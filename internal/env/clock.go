@@ -6,11 +6,14 @@ package env
 
 import (
 	"context"
+	"os"
 	"sync"
 	"time"
 	"unsafe"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/blockhouse-san/blockhouse/internal/assert/mutation"
 )
 
 // Boot is a point in time on CLOCK_BOOTTIME, in nanoseconds since the kernel booted. Unlike Go's
@@ -51,6 +54,19 @@ func (Real) Now() Boot {
 
 // Wall reads the wall clock, in UTC.
 func (Real) Wall() time.Time { return time.Now().Add(skew()).UTC() }
+
+// wallFile names the file with which a test shifts the wall clock of one node, which Linux namespaces cannot do.
+var wallFile = mutation.Setting("BLOCKHOUSE_WALL")
+
+// skew returns the Go duration in wallFile, or 0.
+func skew() time.Duration {
+	if wallFile == "" {
+		return 0
+	}
+	b, _ := os.ReadFile(wallFile)
+	d, _ := time.ParseDuration(string(b))
+	return d
+}
 
 // Throttle yields the CPU after one iteration of a loop that rescans everything on any change. It
 // sleeps four times as long as the iteration took, but at most 50 ms, and not at all after a short
@@ -132,7 +148,8 @@ func (m *Manual) Sleep(ctx context.Context, d time.Duration) error {
 // BootID returns the kernel's random ID of the current boot. It distinguishes a rebooted machine
 // from a restarted daemon (SAFETY §3).
 func BootID() (string, error) {
-	if id := bootIDOverride(); id != "" {
+	// Tests set the ID to simulate several machines on one kernel, or a reboot.
+	if id := mutation.Setting("BLOCKHOUSE_BOOT_ID"); id != "" {
 		return id, nil
 	}
 	return bootID("/proc/sys/kernel/random/boot_id")

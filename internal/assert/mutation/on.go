@@ -4,26 +4,23 @@ package mutation
 
 import (
 	"os"
+	"slices"
 	"strings"
-	"sync"
 	"syscall"
 )
 
-// off parses the environment only once, because the simulator calls Off millions of times.
-var off = sync.OnceValue(func() map[Rule]bool {
-	m := map[Rule]bool{}
-	for r := range strings.SplitSeq(os.Getenv("BLOCKHOUSE_MUTATION"), ",") {
-		m[Rule(r)] = true
-	}
-	return m
-})
+// off is read only once, because the simulator calls Off millions of times.
+var off = strings.Split(Setting("BLOCKHOUSE_MUTATION"), ",")
 
 // Off reports whether BLOCKHOUSE_MUTATION lists the rule.
-func Off(r Rule) bool { return off()[r] }
+func Off(r Rule) bool { return slices.Contains(off, string(r)) }
+
+// Setting returns an environment variable with which tests change a process.
+func Setting(name string) string { return os.Getenv(name) }
 
 // Crash kills the process with SIGKILL if BLOCKHOUSE_CRASH names the point.
 func Crash(p Point) {
-	if os.Getenv("BLOCKHOUSE_CRASH") == string(p) {
+	if Setting("BLOCKHOUSE_CRASH") == string(p) {
 		_ = syscall.Kill(os.Getpid(), syscall.SIGKILL)
 		select {} // block until the signal takes effect
 	}

@@ -8,10 +8,17 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/assert/mutation"
 )
 
 // interval is the time between two measurements, in whole seconds. Only tests shorten it.
 var interval = cmp.Or(testInterval(), 10*time.Second)
+
+// testInterval returns the interval that a cluster test has set for this process, or 0.
+func testInterval() time.Duration {
+	d, _ := time.ParseDuration(mutation.Setting("BLOCKHOUSE_HISTORY_INTERVAL"))
+	return d.Truncate(time.Second)
+}
 
 // tier is one resolution of the history. Step number n begins n times length after 1970.
 type tier struct {
