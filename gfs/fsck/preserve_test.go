@@ -336,7 +336,11 @@ func TestCopiesInJournals(t *testing.T) {
 func TestSystemPointers(t *testing.T) {
 	testproc.Tier(t, testproc.Integration) // takes more than five seconds
 	t.Parallel()
-	for _, size := range []int{512, 4096} {
+	sizes := []int{4096}
+	if testproc.Selected(t, testproc.Soak) {
+		sizes = append(sizes, 512)
+	}
+	for _, size := range sizes {
 		base, had := filled(t, mkfs.Config{BlockSize: size, Journals: 2, JournalMB: 8})
 		for _, path := range []string{"jindex/journal0", "jindex/journal1", "per_node/quota_change1", "quota",
 			"rindex", "jindex", "per_node"} {

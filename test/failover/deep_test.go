@@ -30,7 +30,11 @@ func (s spread) WriteAt(ctx context.Context, p []byte, off int64, fl block.Flags
 // those commands may overwrite a newer write.
 func TestKilledWithADeepQueue(t *testing.T) {
 	const blocks, depth, least = volumeSize / ledger.Unit, 512, 1000
-	for _, copies := range []int{1, 3} {
+	counts := []int{3}
+	if testproc.Selected(t, testproc.Soak) {
+		counts = append(counts, 1)
+	}
+	for _, copies := range counts {
 		t.Run(fmt.Sprint(copies, " replicas"), func(t *testing.T) {
 			r := newRig(t, 3, copies)
 			deep := api.TargetSet{Params: map[string]string{"MaxQueueCmd": strconv.Itoa(depth)}}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/testkit/testproc"
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 )
 
@@ -18,6 +19,7 @@ const refuses = `refuses() { want=$1; shift; if out=$("$@" 2>&1); then echo "$* 
 // TestDiskClaims has two kernels compete for one disk, and then lets a damaged inode crash one of
 // them while the other has the filesystem in use.
 func TestDiskClaims(t *testing.T) {
+	testproc.Tier(t, testproc.Soak)
 	t.Parallel()
 	f := newSharedFS(t, "10.99.0.1/24")
 	f.c = cluster.New(t, 1, cluster.Within(f.l.Net.Hub(), f.br.IP()), slow("10s")).Up()

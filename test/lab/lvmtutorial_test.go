@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/blockhouse-san/blockhouse/internal/testkit/testproc"
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 	"github.com/blockhouse-san/blockhouse/test/internal/docrun"
 )
@@ -13,6 +14,7 @@ import (
 // lvmconf to gfs_tool df. They create a filesystem on a shared volume, which a second host then
 // mounts too.
 func TestLVMTutorial(t *testing.T) {
+	testproc.Tier(t, testproc.Soak)
 	const page = "docs/manual/coming-from-tgt-and-cman.md"
 	blocks, err := docrun.Read("../../" + page)
 	if err != nil {

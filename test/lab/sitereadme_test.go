@@ -35,9 +35,23 @@ const (
 	arrayDisk    = "/dev/disk/by-path/ip-" + arrayAddress + ":3260-iscsi-" + arrayTarget + "-lun-1"
 )
 
-// TestSiteReadme runs the README's commands on the ordinary site. It then lets one node serve all three
-// uses, and cuts the power of that node under verifying writers.
+// TestSiteReadme runs the README's commands for the cluster and the SAN on the ordinary site, and cuts the power
+// of the serving node under a verifying writer. The other two uses belong to the soak tier, because with them the
+// four guests need more CPU time than a slow machine has.
 func TestSiteReadme(t *testing.T) {
+	r := newReader(t, longLease)
+	r.setUpSAN()
+	r.awaitHealth()
+	r.startLUNWriter()
+	r.awaitWriters()
+	r.loseNode(r.primaryOf("vm1"))
+	r.verify()
+}
+
+// TestSiteLosesAllUses runs the README's commands for all three uses. It then lets one node serve them all, and
+// cuts the power of that node under verifying writers.
+func TestSiteLosesAllUses(t *testing.T) {
+	testproc.Tier(t, testproc.Soak)
 	r := newReader(t, longLease)
 	r.followReadme()
 	server := r.awaitService(r.nodes[0], "db").Node
@@ -51,7 +65,7 @@ func TestSiteReadme(t *testing.T) {
 	r.verify()
 }
 
-// TestSitePowerLosses is the full form of TestSiteReadme, with the default lease. The nodes that serve
+// TestSitePowerLosses runs the same commands with the default lease. The nodes that serve
 // the LUN, the filesystem and the database lose power in turn, and each of them returns.
 func TestSitePowerLosses(t *testing.T) {
 	testproc.Tier(t, testproc.Soak)
@@ -109,7 +123,7 @@ type reader struct {
 	captureFile  string
 	disk         string // disk is the host's device for the README's LUN.
 	lunWriter    *Cmd
-	rows         *rows.Rows
+	rows         *rows.Rows            // rows is nil if the site has only the SAN.
 	fileWriters  map[string]fileWriter // fileWriters has the running writer of each node.
 	fileWritings []string              // fileWritings names every writer of the filesystem that has run.
 	lost         []string              // lost names the nodes that have lost power.
@@ -156,8 +170,8 @@ func (r *reader) observeArray() string {
 		r.array.adm("--op show --mode conn --tid 1")
 }
 
-// followReadme runs the commands of all three uses, and those that lun create prints for the host.
-func (r *reader) followReadme() {
+// setUpSAN runs the commands for the cluster and the SAN, and those that lun create prints for the host.
+func (r *reader) setUpSAN() {
 	r.t.Helper()
 	r.typesSection(readme, clusterSection)
 	r.checkAddresses("192.0.2.")
@@ -170,7 +184,12 @@ func (r *reader) followReadme() {
 		r.t.Fatal("lun create does not name the host's disk")
 	}
 	r.host.MustRun(eventually + "eventually test -b " + r.disk)
+}
 
+// followReadme runs the commands of all three uses.
+func (r *reader) followReadme() {
+	r.t.Helper()
+	r.setUpSAN()
 	r.typesSection(readme, gfs2Section)
 	r.onEach(sharedMounted)
 	r.typesSection(readme, mysqlSection)
@@ -187,7 +206,7 @@ const sharedMounted = "grep ' /srv/shared gfs2 ' /proc/mounts"
 // Only that client repeats a request, as the manual demands of it.
 func (r *reader) startWriters() {
 	r.t.Helper()
-	r.lunWriter = r.host.Start(journalCommand("lun", r.disk) + " -direct -pause 200ms -stop /lab/lun.stop")
+	r.startLUNWriter()
 	r.fileWriters = map[string]fileWriter{}
 	for _, g := range r.nodes {
 		r.startFileWriter(g)
@@ -197,6 +216,10 @@ func (r *reader) startWriters() {
 	r.rows.Load(200 * time.Millisecond)
 	r.awaitWriters()
 	r.step("all writers run")
+}
+
+func (r *reader) startLUNWriter() {
+	r.lunWriter = r.host.Start(journalCommand("lun", r.disk) + " -direct -pause 200ms -stop /lab/lun.stop")
 }
 
 func (r *reader) startFileWriter(g *Guest) {
@@ -209,19 +232,26 @@ func (r *reader) startFileWriter(g *Guest) {
 func (r *reader) awaitWriters() {
 	r.t.Helper()
 	for range 2 { // the first acknowledgment may be that of an earlier request
-		before, _, _ := r.rows.Since()
 		r.lab.awaitAcknowledgment("lun", r.lunWriter)
 		r.lab.awaitAcknowledgment("array", r.arrayWriter)
 		for _, w := range r.fileWriters {
 			r.lab.awaitAcknowledgment(w.name, w.Cmd)
 		}
-		testwait.Until(r.t, "the database acknowledges a row", machineWait, func() error {
-			if count, _, why := r.rows.Since(); count == before {
-				return fmt.Errorf("the client's last error: %s", why)
-			}
-			return nil
-		})
+		if r.rows != nil {
+			r.awaitRow()
+		}
 	}
+}
+
+func (r *reader) awaitRow() {
+	r.t.Helper()
+	before, _, _ := r.rows.Since()
+	testwait.Until(r.t, "the database acknowledges a row", machineWait, func() error {
+		if count, _, why := r.rows.Since(); count == before {
+			return fmt.Errorf("the client's last error: %s", why)
+		}
+		return nil
+	})
 }
 
 // primaryOf returns the node that serves a volume.
@@ -234,8 +264,10 @@ func (r *reader) primaryOf(volume string) string {
 func (r *reader) loseNode(name string) {
 	r.t.Helper()
 	g, _ := r.named(name)
-	r.step("%s loses power; the LUN is on %s, GFS2 on %s, and the database on %s", name, r.primaryOf("vm1"), r.primaryOf("shared"),
-		r.awaitService(g, "db").Node)
+	r.step("%s loses power; the LUN is on %s", name, r.primaryOf("vm1"))
+	if r.rows != nil {
+		r.step("GFS2 is on %s, and the database on %s", r.primaryOf("shared"), r.awaitService(g, "db").Node)
+	}
 	r.pullPlug(g)
 	r.lost = append(r.lost, name)
 	delete(r.fileWriters, name)
@@ -260,15 +292,17 @@ func (r *reader) restoreNode(name string) {
 // verify stops the writers and checks their data, the other array and the management network.
 func (r *reader) verify() {
 	r.t.Helper()
-	lun, records, inserted := r.verifyDisk("lun", r.disk, r.lunWriter), r.verifyFiles(), r.verifyRows()
+	uses := "LUN: " + r.verifyDisk("lun", r.disk, r.lunWriter)
+	if r.rows != nil {
+		uses += fmt.Sprintf("; GFS2: %s records; MariaDB: %d rows", r.verifyFiles(), r.verifyRows())
+	}
 	array := r.verifyDisk("array", arrayDisk, r.arrayWriter)
 	if now := r.observeArray(); now != r.arrayState {
 		r.t.Errorf("the other array was\n%sand is now\n%s", r.arrayState, now)
 	}
 	r.verifyManagementTraffic()
 	if !r.t.Failed() {
-		r.step("PROOF no write was lost (power losses: %d); LUN: %s; GFS2: %s records; MariaDB: %d rows; other array: %s",
-			len(r.lost), lun, records, inserted, array)
+		r.step("PROOF no write was lost (power losses: %d); %s; other array: %s", len(r.lost), uses, array)
 	}
 }
 
