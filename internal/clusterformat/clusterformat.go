@@ -65,4 +65,6 @@ const (
 	SeparateReports = 5
 	// ClusterCheck adds the scratch volumes and the measurements with which an administrator examines a cluster.
 	ClusterCheck = 5
+	// Withdrawals lets the cluster clear a volume's preferred primary without clearing a later request.
+	Withdrawals = 5
 )

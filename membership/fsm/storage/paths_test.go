@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"reflect"
 	"testing"
+
+	"github.com/blockhouse-san/blockhouse/internal/clusterformat"
 )
 
 func TestPathsOutliveSessionsButNotLUNs(t *testing.T) {
@@ -54,6 +56,28 @@ func TestFullTargetLosesItsOldestRecord(t *testing.T) {
 	l.must(more)
 	if hosts := l.s.Paths[iqnA]; len(hosts) != MaxRecordedHosts || hosts["oldest"] != nil {
 		t.Errorf("%d records, and the oldest is %v", len(hosts), hosts["oldest"])
+	}
+}
+
+// A withdrawal that was decided on an earlier state must leave a later request alone.
+func TestWithdrawalClearsOnlyItsRequest(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		present VolumePrefer
+		want    string
+	}{
+		"the same request": {VolumePrefer{UUID: volID, Node: "n1"}, ""},
+		"a later request":  {VolumePrefer{UUID: volID, Node: "n2"}, "n2"},
+		"a later pin":      {VolumePrefer{UUID: volID, Node: "n1", Stay: true}, "n1"},
+	} {
+		l := newLab(t)
+		l.must(c.present, VolumePrefer{UUID: volID}.Withdrawing("n1", clusterformat.Withdrawals))
+		if v := l.vol(); v.Config.Preferred != c.want || v.Stay != c.present.Stay {
+			t.Errorf("after %s, the volume prefers %q (stay: %v), want %q", name, v.Config.Preferred, v.Stay, c.want)
+		}
+	}
+	if _, _, version := (VolumePrefer{}).Withdrawing("n1", clusterformat.Withdrawals-1).FSMKind(); version != 1 {
+		t.Errorf("an older cluster format gets version %d of the command", version)
 	}
 }
 

@@ -10,6 +10,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/block/replica"
 	"github.com/blockhouse-san/blockhouse/block/replica/core"
+	"github.com/blockhouse-san/blockhouse/internal/clusterformat"
 	"github.com/blockhouse-san/blockhouse/internal/text/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 )
@@ -28,6 +29,19 @@ type VolumePrefer struct {
 	UUID string `json:"uuid"`
 	Node string `json:"node"`
 	Stay bool   `json:"stay,omitempty"`
+	// Withdraws, if it is set, makes the command do nothing unless the volume prefers this node without Stay.
+	// Since clusterformat.Withdrawals.
+	Withdraws string `json:"withdraws,omitempty"`
+}
+
+// Withdrawing returns the command with the condition that it replaces only the request for node, and not a
+// request or pin that was committed after the caller has read the state. Older cluster formats cannot express the
+// condition, so the command stays unconditional in them.
+func (c VolumePrefer) Withdrawing(node string, format uint32) VolumePrefer {
+	if format >= clusterformat.Withdrawals {
+		c.Withdraws = node
+	}
+	return c
 }
 
 // VolumeResize requests that the volume grow to Size bytes (Config.Want). The primary commits the
@@ -126,7 +140,14 @@ type WorkerSet struct {
 const ControlOfResetNode = math.MaxUint64
 
 // FSMKind implements fsm.Command.
-func (VolumePrefer) FSMKind() (fsm.ID, uint16, uint32)  { return fsm.Storage, kindVolumePrefer, 1 }
+func (c VolumePrefer) FSMKind() (fsm.ID, uint16, uint32) {
+	if c.Withdraws != "" {
+		return fsm.Storage, kindVolumePrefer, 2
+	}
+	return fsm.Storage, kindVolumePrefer, 1
+}
+
+// FSMKind implements fsm.Command.
 func (VolumeResize) FSMKind() (fsm.ID, uint16, uint32)  { return fsm.Storage, kindVolumeResize, 1 }
 func (ReplicaAdd) FSMKind() (fsm.ID, uint16, uint32)    { return fsm.Storage, kindReplicaAdd, 1 }
 func (ReplicaErased) FSMKind() (fsm.ID, uint16, uint32) { return fsm.Storage, kindReplicaErased, 1 }
@@ -349,6 +370,9 @@ func (m *Machine) volumePrefer(index uint64, c *VolumePrefer) (any, error) {
 	v, err := m.volume(op, c.UUID)
 	if err != nil {
 		return nil, err
+	}
+	if c.Withdraws != "" && (v.Config.Preferred != c.Withdraws || v.Stay) {
+		return v.Clone(), nil
 	}
 	if !m.mayPrefer(v, c.Node) {
 		return nil, &fsm.Error{Kind: fsm.KindRefused, Op: op, Object: v.Name, Why: c.Node + " has no in-sync replica",

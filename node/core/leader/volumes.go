@@ -118,7 +118,7 @@ func (ld *Leader) maintainVolumes(ctx context.Context, t *volumeMaintenance) {
 	}
 	t.records, t.online, t.again = records, online, now.Add(maintenanceInterval)
 
-	t.Gate = ld.ErasureGate()
+	t.Gate, t.Format = ld.ErasureGate(), ld.Format()
 	commands, removals := t.Next(now, placement.StorageNodes(nodes, view.Storage.Volumes))
 	for _, h := range t.Handovers {
 		ld.Event("volume.handover", h.Why+"; handing volume "+h.Volume+" over to "+h.Node,

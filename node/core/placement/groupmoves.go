@@ -63,7 +63,7 @@ func (t *Planner) planGroup(now env.Boot, g *group, m *groupMove, nodes []Storag
 		}
 	}
 	if moving >= 0 { // the address refuses logins for as long as the group is moving
-		return storage.VolumePrefer{UUID: free[moving].Config.UUID}, false
+		return t.withdraw(free[moving]), false
 	}
 	return nil, false
 }
@@ -106,7 +106,7 @@ func (t *Planner) continueMove(now env.Boot, free []*storage.Volume, m *groupMov
 		if slices.ContainsFunc(free, func(v *storage.Volume) bool { return now.Sub(t.since[v.Config.UUID]) < preferenceTime }) {
 			return nil
 		}
-		return storage.VolumePrefer{UUID: free[0].Config.UUID}
+		return t.withdraw(free[slices.IndexFunc(free, hasPreference)])
 	}
 	if now.Sub(m.since) >= moveTimeout {
 		m.avoided[m.to] = now.Add(avoidFor)

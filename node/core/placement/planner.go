@@ -39,8 +39,10 @@ type Planner struct {
 	backoffs map[string]*backoff       // by volume, or by the oldest volume of a group
 	moves    map[string]*groupMove     // by the first address of the group
 
-	// Gate withholds the removal of replicas. The caller sets it before each call of Next.
-	Gate erasure.Gate
+	// Gate withholds the removal of replicas, and Format is the cluster format. The caller sets both before each
+	// call of Next.
+	Gate   erasure.Gate
+	Format uint32
 
 	// Waits is set if an action will become due for some volume after a delay, even if the state
 	// does not change.
@@ -55,6 +57,11 @@ type Handover struct{ Volume, Node, Why string }
 func (t *Planner) handOver(v *storage.Volume, to, why string) fsm.Command {
 	t.Handovers = append(t.Handovers, Handover{v.Name, to, why})
 	return storage.VolumePrefer{UUID: v.Config.UUID, Node: to}
+}
+
+// withdraw returns the command that clears the present preference of v.
+func (t *Planner) withdraw(v *storage.Volume) fsm.Command {
+	return storage.VolumePrefer{UUID: v.Config.UUID}.Withdrawing(v.Config.Preferred, t.Format)
 }
 
 // Next returns the maintenance that is due according to the last call of Observe. The commands keep groups
@@ -171,7 +178,7 @@ func (t *Planner) planVolume(now env.Boot, v *storage.Volume, spots []StorageNod
 	}) || !c.InSync(c.Preferred)
 	if still := now.Sub(t.since[c.UUID]); c.Preferred != "" && !v.Stay &&
 		(c.Preferred == c.Primary && still >= preferenceTime || gone && still >= Settle) {
-		return storage.VolumePrefer{UUID: c.UUID}
+		return t.withdraw(v)
 	}
 	return nil
 }

@@ -205,7 +205,7 @@ func (m *Primaries) forgetHandover(ctx context.Context, uuid, to string) {
 	if v.Config.Preferred != to || v.Stay { // a later request has replaced it
 		return
 	}
-	if _, err := m.Apply(ctx, storage.VolumePrefer{UUID: uuid}); err != nil {
+	if _, err := m.Apply(ctx, storage.VolumePrefer{UUID: uuid}.Withdrawing(to, m.Format())); err != nil {
 		m.Log.Warn("cannot remove the request for a completed handover", zap.String("volume", v.Name), zap.Error(err))
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/blockhouse-san/blockhouse/internal/clusterformat"
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/placement"
@@ -30,7 +31,7 @@ func (w *world) elect() {
 	}
 	w.inFlight = w.inFlight[:w.rand.IntN(len(w.inFlight)+1)]
 	w.leaderFrom = w.between(3*tick, time.Second)
-	w.planner, w.guard = &placement.Planner{}, &placement.SurvivorGuard{}
+	w.planner, w.guard = &placement.Planner{Format: clusterformat.Withdrawals}, &placement.SurvivorGuard{}
 	for _, n := range w.nodes {
 		n.reportsAt = w.leaderFrom.Add(time.Duration(w.rand.IntN(8)) * tick)
 	}
@@ -105,6 +106,8 @@ func (w *world) checkPlanned(paths *placement.Paths, c storage.VolumePrefer) {
 	switch {
 	case v.Stay && !rescued:
 		w.fail("the leader overrides the pin of %s", c.UUID)
+	case c.Node == "" && c.Withdraws != v.Config.Preferred:
+		w.fail("the leader would also clear a later request for %s", c.UUID)
 	case c.Node == "":
 	case !v.Config.InSync(c.Node):
 		w.fail("the leader chooses the outdated replica of %s on %s", c.UUID, c.Node)
