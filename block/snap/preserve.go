@@ -40,7 +40,7 @@ func (d *Device) preserveOrGiveUp(requests []request) error {
 		case shortage(err) && d.hasPinned():
 			// Any error but ErrNoSpace would make the replica treat its backing store as failed.
 			return fmt.Errorf("%w: cannot preserve the old data for a hold, a clone or a rollback: %w", block.ErrNoSpace, err)
-		case noSpace(err) && (!d.mayEvict() || !slices.ContainsFunc(requests, d.fits)):
+		case noSpace(err) && (!d.mayEvict() || !slices.ContainsFunc(requests, d.outranksSnapshots)):
 			return fmt.Errorf("%w: snapshots still need the old data", block.ErrNoSpace)
 		case noSpace(err):
 			d.Discard(diskWasFull) // no eviction frees enough, but without snapshots nothing is preserved
@@ -52,19 +52,41 @@ func (d *Device) preserveOrGiveUp(requests []request) error {
 	}
 }
 
-// fits reports whether the write of a request could succeed if it had nothing to preserve.
-func (d *Device) fits(r request) bool {
-	off := r.from * BlockSize
-	n := min(r.to*BlockSize, d.Info().Size) - off
-	if d.o.Space.free() >= n-d.extra() || !d.o.Allocates(off, n) {
+// rangeOf returns the bytes of the device that a request covers.
+func (d *Device) rangeOf(r request) (off, n int64) {
+	off = r.from * BlockSize
+	return off, min(r.to*BlockSize, d.Info().Size) - off
+}
+
+// dataIn returns how many bytes of a request may hold data. They all may if the inner device cannot tell.
+func (d *Device) dataIn(r request) (data int64) {
+	off, n := d.rangeOf(r)
+	mapped, err := d.mapped(d.life, off, n)
+	if err != nil {
+		return n
+	}
+	for _, e := range mapped {
+		data += e.Len
+	}
+	return data
+}
+
+// outranksSnapshots reports whether the write of a request is worth the snapshots. It must be able to succeed
+// without them. A write that only allocates new blocks is not, because the disk is about to refuse the next one.
+func (d *Device) outranksSnapshots(r request) bool {
+	off, n := d.rangeOf(r)
+	if !d.o.Allocates(off, n) {
 		return true
 	}
 	// A range without holes may belong to a discard, which needs no space.
-	mapped, err := d.mapped(d.life, off, n)
-	for _, e := range mapped {
-		n -= e.Len
-	}
-	return err != nil || n <= 0
+	data := d.dataIn(r)
+	return data >= n || data > 0 && d.o.Space.free() >= n-d.extra()
+}
+
+// holesFit reports whether the requests of b cover only holes, and their entries in the map fit into the space
+// that the writes themselves may use. Holes need no space in the log.
+func (d *Device) holesFit(b *batch, requests []request) bool {
+	return d.hasSpace(b.mapSpace()-d.extra()) && !slices.ContainsFunc(requests, func(r request) bool { return d.dataIn(r) > 0 })
 }
 
 // batchSpaceError is block.ErrNoSpace for a batch that needs this number of bytes.
@@ -81,9 +103,8 @@ func spaceNeeded(err error) int64 {
 	return maxBatchPages * BlockSize
 }
 
-// space returns the most that a batch allocates in the log and in the map, in bytes.
-func (b *batch) space() int64 {
-	n := int64(len(b.buf))
+// mapSpace returns the most that a batch allocates in the map, in bytes.
+func (b *batch) mapSpace() (n int64) {
 	for i, r := range b.records {
 		if i == 0 || r.block/entriesPerPage != b.records[i-1].block/entriesPerPage {
 			n += BlockSize
@@ -109,7 +130,7 @@ func (d *Device) preserveBatch(requests []request) error {
 	}
 	b := newBatch(records)
 	defer b.free()
-	if n := b.space(); d.o.Space.free() < n+d.margin() {
+	if n := int64(len(b.buf)) + b.mapSpace(); !d.hasSpace(n) && !d.holesFit(b, requests) {
 		return batchSpaceError(n)
 	}
 	out, err := d.outputOf(h)

@@ -38,7 +38,8 @@ type Options struct {
 	// Allocates reports whether a write to a range of the inner device takes free space of Space.
 	// nil = never.
 	Allocates func(off, n int64) bool
-	// Extra is the space beyond Space.Free that the inner device may use, but snapshots may not.
+	// Extra is the space beyond Space.Free that the inner device may use. Snapshots use it only for the map
+	// entries of holes.
 	Extra int64
 	// Indexes makes EnableIndexes apply from the start.
 	Indexes bool

@@ -105,6 +105,22 @@ func TestFullDiskEvictsOnlyWhatHelps(t *testing.T) {
 	})
 }
 
+// Filling holes costs no snapshot, neither in the space that only the inner device may use nor at its end.
+func TestAppendingKeepsSnapshots(t *testing.T) {
+	check(t, "a thin volume fills the disk", func() {
+		k := newDisk(1)
+		r := k.rigs[0]
+		r.o.Extra = 32 * BlockSize
+		must(r.take(1))
+		k.leave(0)
+		r.write(64*BlockSize, 8*BlockSize)
+		r.expect(1)
+		k.leave(-32)
+		r.refusesWrite(72, 1)
+		r.expect(1)
+	})
+}
+
 func TestOnlyHostsEvict(t *testing.T) {
 	for _, p := range []Priority{Sparing, Background} {
 		check(t, fmt.Sprint("priority ", p), func() {
