@@ -275,6 +275,23 @@ func TestRestoreInPlaceIsGuardedUntilItEnds(t *testing.T) {
 	await(t, s.c, api.PathVolumes, "two volumes are left", func(l api.List[api.Volume]) bool { return len(l.Items) == 2 })
 }
 
+// The time of its deletion says nothing about the data of a volume that a restore had replaced.
+func TestReplacedVolumeIsNotTheNewestSourceAfterItsDeletion(t *testing.T) {
+	t.Parallel()
+	s := newStalledSite(t, 1)
+	id := s.start()
+	s.resume()
+	if j := s.ended(id); j.State != api.TaskDone {
+		t.Fatalf("the job is %+v", j)
+	}
+	replaced := sourceOfKind(t, s.c, "spare copy")
+	s.eventually("volume delete " + replaced.From + " --yes")
+	await(t, s.c, api.PathRecovery+"/db", "the deleted volume is the last source, without a time", func(l api.RecoverySources) bool {
+		last := l.Items[len(l.Items)-1]
+		return last.From == replaced.From && last.CopyStep == api.StepUndelete && last.Time.IsZero()
+	})
+}
+
 func TestRestoreInPlaceKeepsTheLabelsOfADeletedOriginal(t *testing.T) {
 	t.Parallel()
 	s := newStalledSite(t, 1)

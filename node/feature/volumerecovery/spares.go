@@ -78,6 +78,9 @@ func (m *Recovery) spareCopies(ctx context.Context) (all []spare, silent []strin
 	for id, v := range s.Deleted {
 		x := api.RecoverySource{From: id, Volume: v.Name, Nodes: v.Config.Members(), Time: v.Kept.At, CopyStep: api.StepUndelete,
 			Origin: "it was deleted", Obstacle: status.DeletionCause(v, m.isMember)}
+		if v.IsReplaced() { // its data is from before the replacement, whose time is not recorded
+			x.Time, x.Origin = time.Time{}, "a recovery had replaced it, and it was then deleted"
+		}
 		if !v.Kept.Until.IsZero() {
 			x.Origin += ", and is erased at " + v.Kept.Until.Format(time.RFC3339)
 		}
