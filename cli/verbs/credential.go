@@ -149,5 +149,6 @@ func (a *app) revokeCredential(ctx context.Context, c api.Credential) error {
 	if err != nil {
 		return err
 	}
+	a.warn(d.Warning)
 	return a.printDone(d, "")
 }

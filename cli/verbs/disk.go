@@ -309,6 +309,7 @@ func (a *app) diskDetachCmd() *cobra.Command {
 				if err != nil {
 					return err
 				}
+				a.warn(d.Warning)
 				return a.printDone(d, "")
 			}
 			cl, err := a.hostClient(token)

@@ -5,6 +5,8 @@ package feature
 
 import (
 	"context"
+	"slices"
+	"strings"
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
@@ -143,18 +145,24 @@ func All(h WorkerHandler, kinds ...string) map[string]WorkerHandler {
 
 // Settle waits until every storage worker that holds a lease has applied index or reported an
 // error, so that a change is in effect when the client is told that it is done. It waits at most
-// two seconds, because a lagging worker applies the change eventually.
-func (n *Deps) Settle(ctx context.Context, index uint64) {
-	for end := n.Clock.Now().Add(2 * time.Second); n.Clock.Now() < end; {
-		behind := false
-		for _, l := range n.Table.Leases() {
+// two seconds, and then returns a warning that names the lagging nodes. A change that takes access away
+// must pass the warning on, because a node whose Raft log has failed never applies it.
+func (n *Deps) Settle(ctx context.Context, index uint64) (warning string) {
+	for end := n.Clock.Now().Add(2 * time.Second); ; {
+		var behind []string
+		for node, l := range n.Table.Leases() {
 			if w, ok := l.Workers[string(ipc.Storage)]; ok && l.Left > 0 && w.State == "serving" && w.Error == "" &&
 				w.Index < index {
-				behind = true
+				behind = append(behind, node)
 			}
 		}
-		if !behind || n.Clock.Sleep(ctx, 10*time.Millisecond) != nil {
-			return
+		if len(behind) == 0 {
+			return ""
+		}
+		if n.Clock.Now() >= end || n.Clock.Sleep(ctx, 10*time.Millisecond) != nil {
+			slices.Sort(behind)
+			return "the change is not confirmed on " + strings.Join(behind, ", ") +
+				", where hosts may still have their earlier access; run clusteradm status"
 		}
 	}
 }

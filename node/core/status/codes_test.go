@@ -106,6 +106,17 @@ func TestVoterProblemCodes(t *testing.T) {
 	}
 }
 
+func TestOnlineVoterWithoutAVoteIsNamed(t *testing.T) {
+	t.Parallel()
+	var s api.Status
+	voters := []string{"n1", "n2", "n3"}
+	for _, n := range voters {
+		s.Nodes = append(s.Nodes, api.Node{Name: n, State: api.NodeOnline, Roles: []string{"voter"}})
+	}
+	s.Quorum = Quorum(View{Raft: Raft{Leader: "n1", Voters: voters}, Hears: voters[:2]}, s.Nodes)
+	checkProblems(t, "n3 has no vote", voteProblems(&s), degraded(api.ProblemClusterQuorumAtRisk, wholeCluster, ""))
+}
+
 // TestVolumeProblemCodes checks the states of a volume with one replica, on node a.
 func TestVolumeProblemCodes(t *testing.T) {
 	t.Parallel()

@@ -138,8 +138,10 @@ func nodeHealthProblems(p View, nodes []api.Node) (out problems) {
 			out.add(api.ProblemNodeRaftLagging, n.Name, api.Problem{Severity: api.HealthDegraded,
 				What: fmt.Sprintf("node %s has been lagging behind the Raft log for %v", n.Name, x.Behind.Round(time.Second)),
 				Cause: "the node is not receiving the Raft log, or its disk is slow, full or failing; " +
-					"its vote does not count until it catches up",
-				Action: "check the disk that holds data_dir and the clusterd log on " + n.Name})
+					"until it catches up, its vote does not count, and it serves its volumes without the later changes, " +
+					"such as access lists, snapshots and handovers",
+				Action: "check the disk that holds data_dir and the clusterd log on " + n.Name + "; if that disk has failed, power " +
+					n.Name + " off, so that its replicated volumes fail over"})
 		case p.Hears != nil && slices.Contains(p.Raft.Voters, n.Name) && !slices.Contains(p.Hears, n.Name):
 			out.add(api.ProblemNodeNoHeartbeats, n.Name, api.Problem{Severity: api.HealthDegraded,
 				What: fmt.Sprintf("voter %s receives no heartbeats from leader %s", n.Name, p.Raft.Leader),

@@ -162,9 +162,24 @@ func voteProblems(s *api.Status) (out problems) {
 	case nv%2 == 0:
 		add(api.ProblemClusterEvenVoters, fmt.Sprintf("%d voters tolerate no more failures than %d voters", nv, nv-1),
 			"the number of voters is even", "join another node, or remove one", "clusteradm token create")
+	case q.Survives == 0 && len(idleVoters(s)) > 0:
+		idle := strings.Join(idleVoters(s), ", ")
+		add(api.ProblemClusterQuorumAtRisk, "the loss of another voter stops the cluster",
+			fmt.Sprintf("only %d of %d votes count; the online voters without a working Raft log or connection are: %s",
+				len(q.Online), nv, idle), "resolve the problems of "+idle+", and bring any missing voters back online", "")
 	case q.Survives == 0:
 		add(api.ProblemClusterQuorumAtRisk, "the loss of another voter stops the cluster",
 			fmt.Sprintf("only %d of %d voters are online", len(q.Online), nv), "bring the missing voters back online", "")
+	}
+	return out
+}
+
+// idleVoters returns the voters that are online, but whose votes do not count.
+func idleVoters(s *api.Status) (out []string) {
+	for _, n := range s.Nodes {
+		if n.State == api.NodeOnline && slices.Contains(s.Quorum.Voters, n.Name) && !slices.Contains(s.Quorum.Online, n.Name) {
+			out = append(out, n.Name)
+		}
 	}
 	return out
 }

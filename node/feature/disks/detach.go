@@ -52,8 +52,8 @@ func (d *disks) detach(ctx context.Context, volume string, c storage.DiskDetach)
 			return api.Done{}, err
 		}
 	}
-	d.Settle(ctx, res.Index)
-	return httpapi.Done(res, nil, "disk "+volume+" was detached from "+c.Host)
+	return api.Done{APIVersion: api.Version, Index: res.Index, Message: "disk " + volume + " was detached from " + c.Host,
+		Warning: d.Settle(ctx, res.Index)}, nil
 }
 
 // refuseMounted returns an error if an operator would take the disk of a shared filesystem from a node that

@@ -131,6 +131,10 @@ func copiesProblem(p *status.View, v *storage.Volume, pins storage.Pins) *api.Pr
 		What:    "the replica of volume " + v.Name + " on " + g.node + " is missing " + status.SnapshotNames(g.missing),
 		Command: advice.Run("snapshot list %s", v.Name)}
 	switch {
+	case g.stranded != nil && p.Leases[g.stranded.Nodes[0]].Left > 0:
+		holder := g.stranded.Nodes[0]
+		x.Action = "check the disk and the free space of " + holder + ", so that its replica gets back in sync; only if that disk is " +
+			"permanently lost, run " + status.DiscardSnapshotsCommand(v, holder)
 	case g.stranded != nil:
 		holder := g.stranded.Nodes[0]
 		x.Action = "bring " + holder + " back online; if it is permanently lost, run " + status.DiscardSnapshotsCommand(v, holder)

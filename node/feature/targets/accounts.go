@@ -33,7 +33,7 @@ type Accounts struct {
 	Keys    *keyring.Ring
 	Catalog *volumes.Catalog
 	// Settle is feature.Deps.Settle.
-	Settle func(ctx context.Context, index uint64)
+	Settle func(ctx context.Context, index uint64) (warning string)
 	Logins *Logins
 	View   func(ctx context.Context) status.View
 }
@@ -128,13 +128,12 @@ func (ac *Accounts) accountCreate(ctx context.Context, _ api.Principal, q api.Ac
 	if err != nil {
 		return api.Account{}, err
 	}
-	ac.Settle(ctx, res.Index)
-	warning := ""
+	unconfirmed, warning := ac.Settle(ctx, res.Index), ""
 	if len(q.Secret) < recommendedSecret {
 		warning = fmt.Sprintf("the secret of account %s has only %d bytes; 12 to 16 are recommended, "+
 			"because a short secret can be guessed from one captured login (RFC 7143 9.2.1)", q.Name, len(q.Secret))
 	}
-	return ac.findAccount(q.Name, warning)
+	return ac.findAccount(q.Name, advice.JoinWarnings(warning, unconfirmed))
 }
 
 // compareAccount adds to exists whether the account has the requested secret, if that can be determined.

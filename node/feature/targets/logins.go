@@ -50,8 +50,7 @@ func (l *Logins) commit(ctx context.Context, plan loginPlan) (res fsm.Result, wa
 	if err != nil {
 		return res, "", err
 	}
-	l.Settle(ctx, res.Index)
-	return res, advice.JoinWarnings(warnings...), nil
+	return res, advice.JoinWarnings(append(warnings, l.Settle(ctx, res.Index))...), nil
 }
 
 func (l *Logins) checkAndApply(ctx context.Context, plan loginPlan) (res fsm.Result, warnings []string, err error) {

@@ -6,6 +6,7 @@ import (
 	"strconv"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/text/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
@@ -40,10 +41,10 @@ func (ex *exports) lunSet(ctx context.Context, _ api.Principal, req api.OfLUN[ap
 	if err != nil {
 		return api.LUN{}, err
 	}
-	ex.Settle(ctx, res.Index)
+	unconfirmed := ex.Settle(ctx, res.Index)
 	shown, err := status.LUN(ex.View(ctx), iqn, n)
 	if l, ok := res.Value.(storage.LUN); ok && q.ReadOnly != nil {
-		shown.Warning = ex.catalog.SecondWriterWarning(l)
+		shown.Warning = advice.JoinWarnings(ex.catalog.SecondWriterWarning(l), unconfirmed)
 	}
 	return shown, err
 }
