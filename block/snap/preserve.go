@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"iter"
 	"slices"
 	"sync"
 
@@ -40,7 +41,7 @@ func (d *Device) preserveOrGiveUp(requests []request) error {
 		case shortage(err) && d.hasPinned():
 			// Any error but ErrNoSpace would make the replica treat its backing store as failed.
 			return fmt.Errorf("%w: cannot preserve the old data for a hold, a clone or a rollback: %w", block.ErrNoSpace, err)
-		case noSpace(err) && (!d.mayEvict() || !slices.ContainsFunc(requests, d.outranksSnapshots)):
+		case noSpace(err) && (!d.mayEvict() || !d.outranksSnapshots(requests, err)):
 			return fmt.Errorf("%w: snapshots still need the old data", block.ErrNoSpace)
 		case noSpace(err):
 			d.Discard(diskWasFull) // no eviction frees enough, but without snapshots nothing is preserved
@@ -52,15 +53,25 @@ func (d *Device) preserveOrGiveUp(requests []request) error {
 	}
 }
 
-// rangeOf returns the bytes of the device that a request covers.
-func (d *Device) rangeOf(r request) (off, n int64) {
-	off = r.from * BlockSize
-	return off, min(r.to*BlockSize, d.Info().Size) - off
+// outranksSnapshots reports whether one of the requests of a batch that has failed with err is worth the
+// snapshots. Its write must be able to succeed without them. A write that allocates blocks and overwrites no data
+// of a snapshot is not worth them, because the disk is about to refuse the next one.
+func (d *Device) outranksSnapshots(requests []request, err error) bool {
+	short, _ := errors.AsType[batchSpaceError](err)
+	return slices.ContainsFunc(requests, func(r request) bool {
+		off, n := d.rangeOf(r.from, r.to)
+		// A range without holes may belong to a discard, which needs no space.
+		return !d.o.Allocates(off, n) || !short.onlyHoles && (d.o.Space.free() >= n-d.extra() || d.dataIn(off, n) >= n)
+	})
 }
 
-// dataIn returns how many bytes of a request may hold data. They all may if the inner device cannot tell.
-func (d *Device) dataIn(r request) (data int64) {
-	off, n := d.rangeOf(r)
+// rangeOf returns the bytes of the device in the blocks [from, to).
+func (d *Device) rangeOf(from, to int64) (off, n int64) {
+	return from * BlockSize, min(to*BlockSize, d.Info().Size) - from*BlockSize
+}
+
+// dataIn returns how many bytes of a range may hold data. They all may if the inner device cannot tell.
+func (d *Device) dataIn(off, n int64) (data int64) {
 	mapped, err := d.mapped(d.life, off, n)
 	if err != nil {
 		return n
@@ -71,36 +82,45 @@ func (d *Device) dataIn(r request) (data int64) {
 	return data
 }
 
-// outranksSnapshots reports whether the write of a request is worth the snapshots. It must be able to succeed
-// without them. A write that only allocates new blocks is not, because the disk is about to refuse the next one.
-func (d *Device) outranksSnapshots(r request) bool {
-	off, n := d.rangeOf(r)
-	if !d.o.Allocates(off, n) {
-		return true
+// checkSpace returns a batchSpaceError unless b fits. Holes need no space in the log. Their entries in the map
+// may use half of the extra space, so that the filesystem still has room for the snapshots' files.
+func (d *Device) checkSpace(b *batch) error {
+	whole := int64(len(b.buf)) + b.mapSpace()
+	if d.hasSpace(whole) {
+		return nil
 	}
-	// A range without holes may belong to a discard, which needs no space.
-	data := d.dataIn(r)
-	return data >= n || data > 0 && d.o.Space.free() >= n-d.extra()
+	for from, to := range b.runs() {
+		if d.dataIn(d.rangeOf(b.records[from].block, b.records[to-1].block+1)) > 0 {
+			return batchSpaceError{bytes: whole}
+		}
+	}
+	if n := b.mapSpace() - d.extra()/2; !d.hasSpace(n) {
+		// An eviction is useless unless it also makes room for the writes themselves.
+		return batchSpaceError{bytes: max(n, whole-d.extra()), onlyHoles: true}
+	}
+	return nil
 }
 
-// holesFit reports whether the requests of b cover only holes, and their entries in the map fit into the space
-// that the writes themselves may use. Holes need no space in the log.
-func (d *Device) holesFit(b *batch, requests []request) bool {
-	return d.hasSpace(b.mapSpace()-d.extra()) && !slices.ContainsFunc(requests, func(r request) bool { return d.dataIn(r) > 0 })
+// batchSpaceError is block.ErrNoSpace for a batch.
+type batchSpaceError struct {
+	bytes     int64 // what Space.Free must be for the batch
+	onlyHoles bool
 }
-
-// batchSpaceError is block.ErrNoSpace for a batch that needs this number of bytes.
-type batchSpaceError int64
 
 func (batchSpaceError) Error() string { return block.ErrNoSpace.Error() }
 func (batchSpaceError) Unwrap() error { return block.ErrNoSpace }
 
 // spaceNeeded returns the bytes that a batch needs which has failed with err.
 func spaceNeeded(err error) int64 {
-	if n, ok := errors.AsType[batchSpaceError](err); ok {
-		return int64(n)
+	if short, ok := errors.AsType[batchSpaceError](err); ok {
+		return short.bytes
 	}
 	return maxBatchPages * BlockSize
+}
+
+// runs yields the ranges of indexes whose records are adjacent blocks.
+func (b *batch) runs() iter.Seq2[int, int] {
+	return adjacent(len(b.records), func(i int) bool { return b.records[i].block == b.records[i-1].block+1 })
 }
 
 // mapSpace returns the most that a batch allocates in the map, in bytes.
@@ -130,8 +150,8 @@ func (d *Device) preserveBatch(requests []request) error {
 	}
 	b := newBatch(records)
 	defer b.free()
-	if n := int64(len(b.buf)) + b.mapSpace(); !d.hasSpace(n) && !d.holesFit(b, requests) {
-		return batchSpaceError(n)
+	if err := d.checkSpace(b); err != nil {
+		return err
 	}
 	out, err := d.outputOf(h)
 	if err != nil {
@@ -245,7 +265,7 @@ func (*oldRead) Told()                         {}
 func (d *Device) readOld(h *head, b *batch) error {
 	var done sync.WaitGroup
 	var reads []oldRead
-	for from, to := range adjacent(len(b.records), func(i int) bool { return b.records[i].block == b.records[i-1].block+1 }) {
+	for from, to := range b.runs() {
 		reads = append(reads, oldRead{from: from, to: to, done: &done})
 	}
 	async := len(reads) > 1 && d.StartsReads()

@@ -114,9 +114,10 @@ func TestAppendingKeepsSnapshots(t *testing.T) {
 		must(r.take(1))
 		k.leave(0)
 		r.write(64*BlockSize, 8*BlockSize)
+		r.write(71*BlockSize, 2*BlockSize) // it overlaps the previous write
 		r.expect(1)
-		k.leave(-32)
-		r.refusesWrite(72, 1)
+		k.leave(-16)
+		r.refusesWrite(73, 1)
 		r.expect(1)
 	})
 }
