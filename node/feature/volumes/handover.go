@@ -161,7 +161,7 @@ func (m *Primaries) handOver(ctx context.Context, v *storage.Volume, q api.Volum
 	arrived := func(x *storage.Volume) bool { return x.Config.Primary == q.To && m.catalog.Served(x.Config.UUID, q.To) }
 	for _, x := range moving {
 		if !m.catalog.AwaitVolume(wait, x.Config.UUID, arrived) {
-			return api.Done{}, m.cancelHandover(ctx, x, q)
+			return api.Done{}, m.cancelHandover(ctx, v, x, q)
 		}
 	}
 	took, what := m.Clock.Now().Sub(began).Round(time.Millisecond), "volume "+v.Name
@@ -174,13 +174,14 @@ func (m *Primaries) handOver(ctx context.Context, v *storage.Volume, q api.Volum
 	return httpapi.Done(res, nil, fmt.Sprintf("%s now serves %s instead of %s; the handover took %v", q.To, what, from, took))
 }
 
-// cancelHandover withdraws a handover that v has not completed in time, and returns the error to report.
-func (m *Primaries) cancelHandover(ctx context.Context, v *storage.Volume, q api.VolumeHandover) error {
+// cancelHandover withdraws the handover of requested, which v, that volume or another of its group, has not
+// completed in time. It returns the error to report.
+func (m *Primaries) cancelHandover(ctx context.Context, requested, v *storage.Volume, q api.VolumeHandover) error {
 	show, from := advice.Run("volume status %s", v.Name), v.Config.Primary
-	back, why := storage.VolumePrefer{UUID: v.Config.UUID}, ""
+	back, why := storage.VolumePrefer{UUID: requested.Config.UUID}.Withdrawing(q.To, m.Format()), ""
 	if v.Reaches() {
 		if why = m.handoverFailure(v.Config.UUID, q.To); why != "" {
-			back.Node = from
+			back = storage.VolumePrefer{UUID: v.Config.UUID, Node: from}
 		}
 	}
 	if !q.Stay { // with Stay, the volume moves as soon as it can
