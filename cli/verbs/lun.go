@@ -206,6 +206,7 @@ Specify a size as ` + size.Help + `.`
 			if err != nil {
 				return err
 			}
+			a.warn(d.Warning)
 			return a.printDone(d, "LUN "+name+" is deleted; its volume is kept")
 		})
 	del.Example = "  clusteradm lun delete v1\n  clusteradm lun delete iqn.2026-11.example:disks/1"

@@ -98,6 +98,7 @@ No initiator can log in to a new target until you run "clusteradm acl add" or
 		if err != nil {
 			return err
 		}
+		a.warn(d.Warning)
 		return a.printDone(d, "target "+args[0]+" is deleted")
 	})
 	del.Flags().BoolVar(&force, "force", false,

@@ -167,6 +167,15 @@ func (n *Deps) Settle(ctx context.Context, index uint64) (warning string) {
 	}
 }
 
+// Settled is httpapi.Done for a change that takes access away. It waits like Settle, and returns its warning.
+func (n *Deps) Settled(ctx context.Context, res fsm.Result, err error, text string) (api.Done, error) {
+	done, err := httpapi.Done(res, err, text)
+	if err == nil {
+		done.Warning = n.Settle(ctx, res.Index)
+	}
+	return done, err
+}
+
 // ReadList registers the GET handler that lists the objects of a feature. The cost does not depend
 // on other objects: listing three nodes is equally cheap in a cluster with a thousand volumes.
 func ReadList[T any](view func(context.Context) status.View, mux *httpapi.Router, route api.Endpoint[api.None, api.List[T]],

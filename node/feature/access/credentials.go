@@ -108,7 +108,6 @@ func (a *Access) revokeHost(ctx context.Context, s *storage.State, name string) 
 	if err != nil {
 		return api.Done{}, err
 	}
-	warning := a.Settle(ctx, res.Index)
 	text := "the token of host " + name + " is revoked"
 	if len(disks) > 0 {
 		text += ", and its disks are detached: " + strings.Join(disks, ", ")
@@ -116,7 +115,7 @@ func (a *Access) revokeHost(ctx context.Context, s *storage.State, name string) 
 	if others := hostsWithSameKey(s, s.Hosts[name]); len(others) > 0 {
 		text += "; the same key is still valid for " + strings.Join(others, ", ") + " until you revoke it there too"
 	}
-	return api.Done{APIVersion: api.Version, Index: res.Index, Message: text, Warning: warning}, nil
+	return a.Settled(ctx, res, nil, text)
 }
 
 // hostsWithSameKey returns the other hosts of h's owner that have its key, as cloned machines do. They are not

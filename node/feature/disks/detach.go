@@ -52,8 +52,7 @@ func (d *disks) detach(ctx context.Context, volume string, c storage.DiskDetach)
 			return api.Done{}, err
 		}
 	}
-	return api.Done{APIVersion: api.Version, Index: res.Index, Message: "disk " + volume + " was detached from " + c.Host,
-		Warning: d.Settle(ctx, res.Index)}, nil
+	return d.Settled(ctx, res, nil, "disk "+volume+" was detached from "+c.Host)
 }
 
 // refuseMounted returns an error if an operator would take the disk of a shared filesystem from a node that

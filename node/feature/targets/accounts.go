@@ -129,6 +129,9 @@ func (ac *Accounts) accountCreate(ctx context.Context, _ api.Principal, q api.Ac
 		return api.Account{}, err
 	}
 	unconfirmed, warning := ac.Settle(ctx, res.Index), ""
+	if !replace { // a new account takes no access away
+		unconfirmed = ""
+	}
 	if len(q.Secret) < recommendedSecret {
 		warning = fmt.Sprintf("the secret of account %s has only %d bytes; 12 to 16 are recommended, "+
 			"because a short secret can be guessed from one captured login (RFC 7143 9.2.1)", q.Name, len(q.Secret))

@@ -8,7 +8,6 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/internal/text/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
-	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
 )
 
@@ -22,8 +21,7 @@ func (ex *exports) lunDelete(ctx context.Context, _ api.Principal, req api.OfLUN
 		return api.Done{}, api.Errorf(api.CodeUsage, "", "invalid LUN number %q: must be an integer", req.Number)
 	}
 	res, err := ex.Apply(ctx, storage.LunDelete{Target: iqn, Number: n})
-	ex.Settle(ctx, res.Index)
-	return httpapi.Done(res, err, fmt.Sprintf("LUN %d of target %s was deleted; its volume was kept", n, iqn))
+	return ex.Settled(ctx, res, err, fmt.Sprintf("LUN %d of target %s was deleted; its volume was kept", n, iqn))
 }
 
 func (ex *exports) lunSet(ctx context.Context, _ api.Principal, req api.OfLUN[api.LUNSet]) (api.LUN, error) {

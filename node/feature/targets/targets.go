@@ -69,8 +69,7 @@ func (ex *exports) targetDelete(ctx context.Context, _ api.Principal, req api.Ta
 		return api.Done{}, err
 	}
 	res, err := ex.Apply(ctx, storage.TargetDelete{IQN: iqn, Force: req.Force})
-	ex.Settle(ctx, res.Index)
-	return httpapi.Done(res, err, "target "+iqn+" was deleted; its volumes were kept")
+	return ex.Settled(ctx, res, err, "target "+iqn+" was deleted; its volumes were kept")
 }
 
 // targetRoutes registers the handlers for targets, their LUNs and their access lists.
