@@ -198,6 +198,7 @@ func (s *leakSearch) request(n *cluster.Node, method, path string, body []byte) 
 // It then searches all output, routes, logs, process arguments, backups and directories. Only the
 // commands that exist to print a secret may do so.
 func TestNoSecretLeaks(t *testing.T) {
+	testproc.Tier(t, testproc.Soak)
 	t.Parallel()
 	agent := installTalkativeAgent(t)
 	testproc.Need(t, "fence_dummy", "fence_ipmilan")
