@@ -162,14 +162,14 @@ func voteProblems(s *api.Status) (out problems) {
 	case nv%2 == 0:
 		add(api.ProblemClusterEvenVoters, fmt.Sprintf("%d voters tolerate no more failures than %d voters", nv, nv-1),
 			"the number of voters is even", "join another node, or remove one", "clusteradm token create")
-	case q.Survives == 0 && len(idleVoters(s)) > 0:
-		idle := strings.Join(idleVoters(s), ", ")
-		add(api.ProblemClusterQuorumAtRisk, "the loss of another voter stops the cluster",
-			fmt.Sprintf("only %d of %d votes count; the online voters without a working Raft log or connection are: %s",
-				len(q.Online), nv, idle), "resolve the problems of "+idle+", and bring any missing voters back online", "")
 	case q.Survives == 0:
-		add(api.ProblemClusterQuorumAtRisk, "the loss of another voter stops the cluster",
-			fmt.Sprintf("only %d of %d voters are online", len(q.Online), nv), "bring the missing voters back online", "")
+		cause, action := fmt.Sprintf("only %d of %d voters are online", len(q.Online), nv), "bring the missing voters back online"
+		if idle := strings.Join(idleVoters(s), ", "); idle != "" {
+			cause = fmt.Sprintf("only %d of %d votes count; the online voters without a working Raft log or connection are: %s",
+				len(q.Online), nv, idle)
+			action = "resolve the problems of " + idle + ", and bring any missing voters back online"
+		}
+		add(api.ProblemClusterQuorumAtRisk, "the loss of another voter stops the cluster", cause, action, "")
 	}
 	return out
 }
