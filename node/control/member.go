@@ -640,6 +640,7 @@ func (m *member) hasHeldLease() bool {
 // leader.
 func (m *member) noteLeaseRequest(r lease.Renewal) {
 	m.joins.NoteLeaseRequest(r)
+	m.leader.NoteProgress(r)
 	m.addresses.HintFromRenewal(r)
 }
 

@@ -8,7 +8,11 @@ import (
 	"testing"
 	"time"
 
+	"golang.org/x/sys/unix"
+
+	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/internal/testkit/testproc"
+	"github.com/blockhouse-san/blockhouse/node/core/status"
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 )
 
@@ -78,6 +82,49 @@ func TestDisks(t *testing.T) {
 			}
 		}
 	})
+
+	if testproc.Selected(t, testproc.Soak) { // the row waits for status.StallTimeout
+		f.row(t, "LogStalls", f.logStalls)
+	}
+}
+
+// logStalls lets every file write of a primary's control process fail, so that the node applies nothing (SAFETY §2.21).
+func (f *field) logStalls(t *testing.T) {
+	n := f.member()
+	by := f.others(n)[0]
+	create := api.VolumeCreate{Name: "v", Size: 1 << 20, Replicas: 2, Node: n.Name + "," + by.Name}
+	if _, err := api.Post[api.Volume](t.Context(), by.API(), api.PathVolumes, create); err != nil {
+		t.Fatal(err)
+	}
+	if v := by.WaitInSync("v", 2); v.Primary != n.Name {
+		t.Fatalf("the primary is %s, want %s", v.Primary, n.Name)
+	}
+	limitFiles := func(size uint64) error {
+		return unix.Prlimit(n.Proc().PID(), unix.RLIMIT_FSIZE, &unix.Rlimit{Cur: size, Max: unix.RLIM_INFINITY}, nil)
+	}
+	f.broke("disk", func() { _ = limitFiles(unix.RLIM_INFINITY) })
+	if err := limitFiles(0); err != nil {
+		t.Fatal(err)
+	}
+	f.decides(t, by, settle*busy)
+	f.Wait(n.Name+" is evicted", 2*status.StallTimeout, func() (bool, string) {
+		return len(f.evicted(by)) > 0, "no node was evicted"
+	})
+	f.Wait("the volume fails over, and status explains the refused admission", 60*time.Second, func() (bool, string) {
+		v, err := api.Get[api.Volume](t.Context(), by.API(), api.PathVolumes+"/v")
+		problems := cluster.JSON(f.status().Problems)
+		return err == nil && v.Primary == by.Name && strings.Contains(problems, "until it applies the Raft log"), problems
+	})
+	time.Sleep(10 * time.Second) // the node requests its admission meanwhile
+	if events := f.history(by, "admit"); len(events) > 0 {
+		t.Errorf("the stalled node was admitted: %s", cluster.JSON(events))
+	}
+	f.heal()
+	f.healthy(90 * time.Second)
+	by.WaitInSync("v", 2)
+	if e := f.history(by, "evict"); len(e) != 1 || e[0].Node != n.Name || !strings.Contains(e[0].Reason, "applied no entry") {
+		t.Errorf("the evictions are %s, want one of %s for its stall", cluster.JSON(e), n.Name)
+	}
 }
 
 // written returns the number of bytes that a node's control process has passed to write(2) so far.

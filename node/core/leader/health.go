@@ -25,6 +25,7 @@ const (
 type health struct {
 	failures status.FailureTracker
 	progress logProgress
+	stalls   stallWatch
 }
 
 // logProgress tracks whether nodes keep up with the Raft log.
@@ -80,6 +81,9 @@ func (ld *Leader) NodeHealth() map[string]status.NodeHealth {
 		}
 		out[node] = x
 	}
+	for node := range ld.health.stalls.evicted() {
+		out[node] = status.NodeHealth{Stalled: true}
+	}
 	return out
 }
 
@@ -87,6 +91,7 @@ func (ld *Leader) NodeHealth() map[string]status.NodeHealth {
 // leader.
 func (ld *Leader) resetHealth() {
 	ld.health.failures.Retain(nil)
+	ld.health.stalls.reset()
 	ld.health.progress.mu.Lock()
 	defer ld.health.progress.mu.Unlock()
 	clear(ld.health.progress.want)

@@ -43,6 +43,7 @@ func (ld *Leader) tasks(termCtx context.Context, term uint64) []Task {
 			func(ctx context.Context) { ld.evictLockspaceBlockers(ctx, term) }},
 		{"evict nodes whose DLM link is dead", SlowInterval, 5 * ttl,
 			func(ctx context.Context) { ld.evictUnlinked(ctx, term, &links) }},
+		{"evict nodes that do not apply the Raft log", SlowInterval, 5 * ttl, func(ctx context.Context) { ld.evictStalled(ctx, term) }},
 	}, ld.Duties...)
 }
 

@@ -104,10 +104,15 @@ func Nodes(p View) []api.Node {
 	return out
 }
 
-// NodeHealth describes the problems of a node that still renews its lease.
+// StallTimeout is how long a member may apply no entry of the Raft log, although it is behind, before the leader
+// evicts it. A disk that recovers after one SCSI timeout of 30 s causes no eviction.
+const StallTimeout = time.Minute
+
+// NodeHealth describes the problems of a node that still requests leases.
 type NodeHealth struct {
 	Behind  time.Duration // how long it has lagged behind the Raft log
 	Workers []Failure     // workers that are not serving, with their states
+	Stalled bool          // it was evicted after StallTimeout, and has applied nothing since
 }
 
 // effectiveVoters returns the voters that can contribute to the leader's majority, because they
@@ -140,8 +145,9 @@ func nodeHealthProblems(p View, nodes []api.Node) (out problems) {
 				Cause: "the node is not receiving the Raft log, or its disk is slow, full or failing; " +
 					"until it catches up, its vote does not count, and it serves its volumes without the later changes, " +
 					"such as access lists, snapshots and handovers",
-				Action: "check the disk that holds data_dir and the clusterd log on " + n.Name + "; if that disk has failed, power " +
-					n.Name + " off, so that its replicated volumes fail over"})
+				Action: fmt.Sprintf("check the disk that holds data_dir and the clusterd log on %s; if it applies nothing for %v, "+
+					"the leader evicts it, unless it has the only in-sync replica of a volume; in that case, and if the disk has "+
+					"failed, power %[1]s off, so that its other volumes fail over", n.Name, StallTimeout)})
 		case p.Hears != nil && slices.Contains(p.Raft.Voters, n.Name) && !slices.Contains(p.Hears, n.Name):
 			out.add(api.ProblemNodeNoHeartbeats, n.Name, api.Problem{Severity: api.HealthDegraded,
 				What: fmt.Sprintf("voter %s receives no heartbeats from leader %s", n.Name, p.Raft.Leader),
@@ -256,6 +262,10 @@ func fencedNodeProblems(p *View, n *api.Node) (out problems) {
 	switch {
 	case fencing.StoppedInOrder(n.Reason):
 		code, x.What = api.ProblemNodeStopped, "node "+n.Name+" was shut down cleanly and has not rejoined"
+	case p.Ills[n.Name].Stalled:
+		x.What = "node " + n.Name + " is fenced, and may not rejoin until it applies the Raft log again"
+		x.Action = "check the disk that holds data_dir and the clusterd log on " + n.Name +
+			"; if that disk has failed, reinstall the node and replace it"
 	case n.Drained:
 		x.What = "node " + n.Name + " went down while it was drained, and has not rejoined"
 		x.Action += "; if the node will not return soon, rebuild its replicas with " + advice.Run("node evacuate %s", n.Name)

@@ -143,9 +143,13 @@ func (jo *Joins) admitNode(ctx context.Context, q admission) (admitted, error) {
 		return admitted{}, jo.refuseUnclean(&q)
 	}
 
-	//  3. A node that may return still has to wait if it is too old, flaps or is being held out.
+	//  3. A node that may return still has to wait if it is too old, is stalled, flaps or is being held out.
 	if err := jo.refuseOldMember(ctx, &rec, q.Format); err != nil {
 		return admitted{}, err
+	}
+	if jo.Lead.StillStalled(q.Node, q.BootID) {
+		return admitted{}, api.Errorf(api.CodeRefused, "check the disk that holds data_dir",
+			"%s does not apply the Raft log, and may rejoin once it does", q.Node)
 	}
 	if err := jo.refuseFlapping(&rec, why); err != nil {
 		return admitted{}, err
