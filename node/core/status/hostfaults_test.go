@@ -38,6 +38,9 @@ func TestHealthIsWhatTheHostSees(t *testing.T) {
 		if last := found[len(found)-1]; last.Code != api.ProblemVolumeSingleReplica {
 			t.Errorf("%s: %+v", name, found)
 		}
+		if ReplicasFaulted(p, p.Storage.Volumes["u0"]) {
+			t.Errorf("%s: the replicas count as faulted, so status would advise a restore", name)
+		}
 		faulted := slices.ContainsFunc(found, func(x api.Problem) bool {
 			return x.Code == c.code && x.Severity == api.HealthFaulted && strings.Contains(x.Cause, c.cause)
 		})

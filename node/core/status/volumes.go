@@ -87,6 +87,12 @@ func volumeOf(p View, v *storage.Volume, luns []storage.LUN) api.Volume {
 	return a
 }
 
+// ReplicasFaulted reports whether the replicas of a volume are the reason that it is faulted. A full disk, too few
+// in-sync replicas and a host without a path leave the data intact, and do not count.
+func ReplicasFaulted(p View, v *storage.Volume) bool {
+	return storedVolumeOf(p, v, nil).Health == api.HealthFaulted
+}
+
 // storedVolumeOf returns the document of a volume, with the health of its replicas.
 func storedVolumeOf(p View, v *storage.Volume, luns []storage.LUN) api.Volume {
 	a := api.Volume{Name: v.Name, UUID: v.Config.UUID, Size: v.Config.Size, BlockSize: v.Config.BlockSize,

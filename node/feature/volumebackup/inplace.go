@@ -377,14 +377,11 @@ func (r *runner) finishRestore(ctx context.Context, cause error) (recorded, err 
 	return nil, err
 }
 
-// adviseRestores reports the faulted volumes that have a backup.
+// adviseRestores reports the volumes that have faulted replicas and a backup.
 func adviseRestores(p status.View, s *state) (out []api.Problem) {
 	for _, x := range s.Series {
 		v := p.Storage.Volumes[x.Volume]
-		if v == nil || v.Replaced != nil || v.IsHidden() {
-			continue
-		}
-		if shown, err := status.Volume(p, x.Volume); err != nil || shown.Health != api.HealthFaulted {
+		if v == nil || v.Replaced != nil || v.IsHidden() || !status.ReplicasFaulted(p, v) {
 			continue
 		}
 		if backup := s.backupsOf(x.Volume).LastGood; backup != nil && backup.Repository == x.Repository {
