@@ -5,7 +5,7 @@ go 1.27.0
 require (
 	github.com/blockhouse-san/blockhouse v0.0.0
 	github.com/container-storage-interface/spec v1.14.0
-	github.com/moby/sys/mountinfo v0.8.0
+	github.com/moby/sys/mountinfo v0.8.1
 	github.com/spf13/cobra v1.10.2
 	go.uber.org/goleak v1.3.0
 	go.uber.org/zap v1.28.0
