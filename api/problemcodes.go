@@ -71,6 +71,9 @@ const (
 	// ProblemNodeResetPending means that the lease of the node has expired and its watchdog is
 	// about to reset it.
 	ProblemNodeResetPending ProblemCode = "node.reset-pending"
+	// ProblemNodeManualFenceOnly means that the node shares data on disks of another array and has no
+	// fence method, so its fence needs an operator.
+	ProblemNodeManualFenceOnly ProblemCode = "node.manual-fence-only"
 	// ProblemNodeSelfFencingFailed means that the watchdog or SBD does not work on the node as
 	// configured.
 	ProblemNodeSelfFencingFailed ProblemCode = "node.self-fencing-failed"

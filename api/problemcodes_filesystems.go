@@ -28,6 +28,10 @@ const (
 	// ProblemFilesystemFstab means that a host's fstab makes systemd unmount a GFS2 filesystem whenever
 	// clusterd restarts.
 	ProblemFilesystemFstab ProblemCode = "filesystem.fstab"
+	// ProblemFilesystemDeviceSmaller means that a host still has the old size of a GFS2 filesystem's device.
+	ProblemFilesystemDeviceSmaller ProblemCode = "filesystem.device-smaller"
+	// ProblemNodeFstabNotMounted means that a host cannot mount a GFS2 filesystem of its fstab.
+	ProblemNodeFstabNotMounted ProblemCode = "node.fstab-not-mounted"
 	// ProblemVolumeGroupUnlocked means that a LUN is served from a local volume group, where no lock keeps
 	// lvm2 from reducing or moving its logical volume.
 	ProblemVolumeGroupUnlocked ProblemCode = "node.unlocked-volume-group"
