@@ -23,10 +23,24 @@ func lvm2(ctx context.Context, args ...string) error {
 	if err == nil {
 		return nil
 	}
-	if complaint := strings.Join(strings.Fields(r.Stderr), " "); complaint != "" && !r.Stopped {
-		return fmt.Errorf("%s: %.300s", args[0], complaint)
+	if complaint := complaintIn(r.Stderr); complaint != "" && !r.Stopped {
+		return fmt.Errorf("%s: %.400s", args[0], complaint)
 	}
 	return fmt.Errorf("%s: %w", args[0], err)
+}
+
+// complaintIn returns the output of a failed command as one line. lvm2 prints its errors after any number of warnings,
+// so the warnings are moved to the end, which may be cut off.
+func complaintIn(stderr string) string {
+	var errs, warnings []string
+	for line := range strings.Lines(stderr) {
+		if words := strings.Fields(line); len(words) > 0 && (words[0] == "WARNING:" || words[0] == "Retrying") {
+			warnings = append(warnings, words...)
+		} else {
+			errs = append(errs, words...)
+		}
+	}
+	return strings.Join(append(errs, warnings...), " ")
 }
 
 // sizeArgument returns at least size bytes as whole sectors, because lvm2 refuses any other size.
@@ -95,7 +109,10 @@ func ResumeMoves(ctx context.Context, group string) error {
 	return lvm2(ctx, "vgchange", "--poll", "y", group)
 }
 
+// LockedElsewhere is part of lvm2's complaint about another host's lock.
+const LockedElsewhere = "locked by other host"
+
 // IsLockedElsewhere reports whether an activation has failed because of another host's lock.
 func IsLockedElsewhere(err error) bool {
-	return err != nil && strings.Contains(err.Error(), "locked by other host")
+	return err != nil && strings.Contains(err.Error(), LockedElsewhere)
 }

@@ -40,3 +40,11 @@ func TestIsSource(t *testing.T) {
 		}
 	}
 }
+
+func TestErrorsOfLVMPrecedeItsWarnings(t *testing.T) {
+	t.Parallel()
+	got := complaintIn("  WARNING: Not using device /dev/sdc for PV x.\n\n  Cannot activate LVs in VG vg0.\n")
+	if want := "Cannot activate LVs in VG vg0. WARNING: Not using device /dev/sdc for PV x."; got != want {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}

@@ -38,24 +38,20 @@ func (l *lvm) uses(ctx context.Context, group string, data bool) error {
 	}
 }
 
-// disksOf returns the disks of a volume group. Disks that cannot be examined count as foreign. The
-// result seen is false if no visible disk belongs to the group.
+// disksOf returns the disks of a volume group. Disks that cannot be examined count as foreign. A disk that is not
+// attached does not count, because lvm2 has scanned the disks before it requests a lock, and a later activation or
+// refresh is checked again. The result seen is false if no visible disk belongs to the group.
 func disksOf(group string) (on machine.Disks, seen bool) {
-	err := sharedlv.WithGroup(group, func(g *groups.Group) error {
-		if len(g.Missing) > 0 || len(g.PVs) == 0 {
-			return groups.ErrMissing
-		}
-		for _, p := range g.PVs {
-			d, err := machine.DisksOf(p.Path)
-			if err != nil {
-				return err
-			}
-			on.Add(d)
-		}
-		return nil
-	})
-	if err != nil {
+	paths, err := sharedlv.Devices(group)
+	if err != nil || len(paths) == 0 {
 		return machine.Disks{Others: true}, !errors.Is(err, groups.ErrNotFound)
+	}
+	for _, path := range paths {
+		d, err := machine.DisksOf(path)
+		if err != nil {
+			return machine.Disks{Others: true}, true
+		}
+		on.Add(d)
 	}
 	return on, true
 }
