@@ -6,6 +6,7 @@ package fencing
 
 import (
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
 	"github.com/blockhouse-san/blockhouse/node/feature"
@@ -27,6 +28,10 @@ func (fe *Fences) Feature() feature.Feature {
 		Routes:         fe.routes,
 		WorkerRequests: feature.All(fe.ApplyTargetAck, ipc.CutAck),
 		Loops:          feature.Loops(fe.Fencer.Execute, fe.Fencer.KeepUnfenced, fe.emitFenceEvents),
+		Problems: func(status.View) (out []api.Problem) {
+			fe.Cluster().Read(func(v machines.View) { out = manualFenceProblems(v) })
+			return out
+		},
 	}
 }
 
