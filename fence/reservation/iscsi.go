@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 
@@ -67,6 +69,25 @@ func (a *Agent) open(ctx context.Context, name string, params map[string]string)
 		return errors.Join(register(session{s, u.LUN}), s.Close())
 	}
 	return d, nil
+}
+
+// refuseKernelDisk returns an error if name is the URL of a disk that this node's kernel has attached. The agent
+// would register only its own sessions, and the reservation would fail every write of the kernel.
+func refuseKernelDisk(sys, name string) error {
+	u, err := initiator.ParseURL(name)
+	if err != nil {
+		return nil //nolint:nilerr // the name is a device path
+	}
+	sessions, _ := filepath.Glob(filepath.Join(sys, "class/iscsi_session/session*")) // the patterns are valid
+	for _, s := range sessions {
+		target, _ := os.ReadFile(filepath.Join(s, "targetname")) // the session may have ended
+		disks, _ := filepath.Glob(filepath.Join(s, fmt.Sprintf("device/target*/*:%d/block/*", u.LUN)))
+		if len(disks) > 0 && iscsi.NormalizeName(strings.TrimSpace(string(target))) == iscsi.NormalizeName(u.Target) {
+			return fmt.Errorf("the kernel has this disk as /dev/%s, and a reservation through the URL would fail its writes: "+
+				"list the disk by its path in /dev/disk/by-id", filepath.Base(disks[0]))
+		}
+	}
+	return nil
 }
 
 // login returns the parsed URL and the initiator configuration for logging in to it.

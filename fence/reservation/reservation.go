@@ -105,6 +105,9 @@ func (a *Agent) Do(ctx context.Context, act agent.Action, params map[string]stri
 		err := a.each(ctx, name, params, func(d *disk) error {
 			switch act {
 			case agent.On:
+				if err := refuseKernelDisk("/sys", name); err != nil {
+					return err
+				}
 				return d.admit(ctx, key, params["aptpl"], out)
 			case agent.Off:
 				return d.fence(ctx, mine, key, params["aptpl"], out)
