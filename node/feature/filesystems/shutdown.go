@@ -16,6 +16,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
 	"github.com/blockhouse-san/blockhouse/node/core/localnode"
 	"github.com/blockhouse-san/blockhouse/node/kernelstate"
+	"github.com/blockhouse-san/blockhouse/node/sharedlv"
 )
 
 const (
@@ -92,4 +93,16 @@ func StopAdvice(view machines.View, table, node string) string {
 		}
 	}
 	return ""
+}
+
+// LogicalVolumesOf returns the logical volumes of the managed filesystems of a host. Its shutdown deactivates them.
+func LogicalVolumesOf(view machines.View, node string) (volumes []sharedlv.Name) {
+	all, _ := stored.In(view) // the leader task logs a setting that cannot be decoded
+	for _, r := range all {
+		if _, isHost := r.Hosts[node]; isHost && r.Logical != nil {
+			lv, _ := sharedlv.Parse(r.Logical.Name) // the leader has validated the name
+			volumes = append(volumes, lv)
+		}
+	}
+	return volumes
 }

@@ -6,13 +6,17 @@ import (
 	"fmt"
 	"path/filepath"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/clvm/lockd"
 	"github.com/blockhouse-san/blockhouse/dlm"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/lockspace"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
+	"github.com/blockhouse-san/blockhouse/node/feature/filesystems"
+	"github.com/blockhouse-san/blockhouse/node/sharedlv"
 )
 
 // lockQueryTime limits a query of a node's lock manager.
@@ -64,20 +68,15 @@ func unknownLocks(node string, err error) []api.Obstacle {
 // localLocks returns one obstacle for each lockspace in which this node holds or awaits locks.
 func (m *maintenance) localLocks(ctx context.Context) (out []api.Obstacle) {
 	node := m.Self().Node
+	var managed []sharedlv.Name
+	m.Cluster().Read(func(v machines.View) { managed = filesystems.LogicalVolumesOf(v, node) })
 	err := m.withLockManager(ctx, func(ctx context.Context, c *dlm.Client) error {
 		for _, space := range m.localSpaces() {
 			all, err := c.Holders(ctx, space, "")
 			if err != nil {
 				return err
 			}
-			if all = slices.DeleteFunc(all, func(h dlm.Holder) bool { return h.Node != node }); len(all) == 0 {
-				continue
-			}
-			why := fmt.Sprintf("%s holds or awaits the lock %q in lockspace %s", node, all[0].Resource, space)
-			if len(all) > 1 {
-				why += fmt.Sprintf(", and %d more", len(all)-1)
-			}
-			out = append(out, api.Obstacle{Kind: api.ObstacleLock, Name: space, Why: why, Next: "clusteradm lock list"})
+			out = append(out, lockObstacles(node, space, all, managed)...)
 		}
 		return nil
 	})
@@ -85,6 +84,31 @@ func (m *maintenance) localLocks(ctx context.Context) (out []api.Obstacle) {
 		return unknownLocks(node, err)
 	}
 	return out
+}
+
+// lockObstacles returns at most one obstacle for the locks of a node among the holders in a lockspace. A shutdown
+// releases two kinds of lvm2's locks: the null lock of a started group, and the lock of a managed filesystem's volume.
+func lockObstacles(node, space string, holders []dlm.Holder, managed []sharedlv.Name) []api.Obstacle {
+	isLVM := strings.HasPrefix(space, "lvm_")
+	holders = slices.DeleteFunc(holders, func(h dlm.Holder) bool {
+		isManaged := func(lv sharedlv.Name) bool {
+			return lockd.Space(lv.Group) == space && strings.HasPrefix(h.Note, lv.Volume+": ")
+		}
+		return h.Node != node || isLVM && h.Wants == dlm.None && (h.Held == dlm.NL || slices.ContainsFunc(managed, isManaged))
+	})
+	if len(holders) == 0 {
+		return nil
+	}
+	first := holders[0]
+	b := api.Obstacle{Kind: api.ObstacleLock, Name: space, Next: "clusteradm lock list",
+		Why: fmt.Sprintf("%s holds or awaits the lock %q in lockspace %s", node, first.Resource, space)}
+	if len(holders) > 1 {
+		b.Why += fmt.Sprintf(", and %d more", len(holders)-1)
+	}
+	if isLVM {
+		b.Next = "deactivate the logical volumes on " + node + " with lvchange -an; clusteradm lvm locks lists them"
+	}
+	return []api.Obstacle{b}
 }
 
 // leaveLockspaces makes this node leave its unused lockspaces, and returns an error if it remains a
