@@ -30,7 +30,7 @@ const (
 	JoinCheck = 5
 	// LockspaceStalls lets a node report the lockspaces in which it has not finished a change.
 	LockspaceStalls = 5
-	// MountSetup lets a host report the journals and the fstab line of a GFS2 mount.
+	// MountSetup lets a host report the journals and the fstab line of a GFS2 mount, and the failure of such a line.
 	MountSetup = 5
 	// LogicalVolumes allows managed filesystems on logical volumes, and their refresh on other hosts.
 	LogicalVolumes = 5

@@ -190,6 +190,13 @@ func setupProblems(name, node string, mounts map[string]mountReport) (out []api.
 			Action:  "replace that option with x-systemd.after=clusterd.service, and run this command on " + node,
 			Command: "systemctl daemon-reload"})
 	}
+	larger := slices.DeleteFunc(slices.Sorted(maps.Keys(mounts)), func(n string) bool { return mounts[n].DeviceSize <= r.DeviceSize })
+	if r.DeviceSize > 0 && len(larger) > 0 {
+		out = append(out, api.Problem{Code: api.ProblemFilesystemDeviceSmaller, Severity: api.HealthOK, Kind: "filesystem", Name: name,
+			What:   node + " gets I/O errors if filesystem " + name + " grows, or has grown",
+			Cause:  "its device has " + status.Bytes(r.DeviceSize) + ", and is smaller than that of " + strings.Join(larger, ", "),
+			Action: "on " + node + ", rescan the LUN, or run lvchange --refresh for the logical volume"})
+	}
 	later := slices.DeleteFunc(slices.Sorted(maps.Keys(mounts)), func(n string) bool { return mounts[n].UsedJournals <= r.KnownJournals })
 	if r.KnownJournals > 0 && len(later) > 0 {
 		out = append(out, api.Problem{Code: api.ProblemFilesystemUnknownJournal, Severity: api.HealthDegraded,

@@ -96,3 +96,14 @@ func TestAJournalThatAnotherHostCannotReplay(t *testing.T) {
 		}
 	}
 }
+
+func TestReportsAHostWithTheOldDeviceSize(t *testing.T) {
+	t.Parallel()
+	mounts := map[string]mountReport{"old": {DeviceSize: 1 << 30}, "grown": {DeviceSize: 2 << 30}, "unknown": {}}
+	for node := range mounts {
+		found := setupProblems("fs", node, mounts)
+		if reported := len(found) == 1 && found[0].Code == api.ProblemFilesystemDeviceSmaller; reported != (node == "old") {
+			t.Errorf("%s: %+v", node, found)
+		}
+	}
+}

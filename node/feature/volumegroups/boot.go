@@ -44,12 +44,19 @@ const (
 func MountFstab(ctx context.Context, cfg config.Config, log *zap.Logger) error {
 	var wg sync.WaitGroup
 	for _, e := range bootEntries() {
+		record := func(failure error) {
+			if err := failureFilesIn(cfg.RunDir).set(e.Dir, failure); err != nil {
+				log.Warn("cannot record the state of a mount for status", zap.String("directory", e.Dir), zap.Error(err))
+			}
+		}
 		wg.Go(func() {
+			defer record(nil)
 			for attempt, logged := 0, ""; ; attempt++ {
 				err := mountEntry(ctx, cfg.DataDir, e.Dir)
 				if err == nil || ctx.Err() != nil {
 					return
 				}
+				record(err)
 				if err.Error() != logged {
 					logged = err.Error()
 					log.Warn("cannot mount a filesystem of fstab yet", zap.String("directory", e.Dir), zap.Error(err))

@@ -15,13 +15,18 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/feature"
 )
 
-type volumeGroups struct{ feature.Deps }
+type volumeGroups struct {
+	feature.Deps
+	boot bootWatch
+}
 
 // New returns the feature of the control process.
 func New(deps feature.Deps) feature.Feature {
-	g := &volumeGroups{deps}
-	return feature.Feature{Routes: g.routes, Loops: feature.Loops(g.resumeMoves),
-		Problems: func(status.View) []api.Problem { return unlockedGroups(g.Storage()) }}
+	g := &volumeGroups{Deps: deps}
+	return feature.Feature{Routes: g.routes, Loops: feature.Loops(g.resumeMoves, g.watchBootMounts), Name: reportKey, NodeReport: g.boot.report,
+		Problems: func(p status.View) []api.Problem {
+			return append(bootProblems(p.Leases), unlockedGroups(g.Storage())...)
+		}}
 }
 
 // unlockedGroups returns advice for each local volume group that backs a volume. lvm2 takes no lock there
