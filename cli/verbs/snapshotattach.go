@@ -82,6 +82,9 @@ func (a *app) attachSnapshot(ctx context.Context, source api.VolumeSource, name,
 func (a *app) attachView(ctx context.Context, cluster hostdisk.Cluster, v *api.Volume, dir string) (hostdisk.Disk, error) {
 	w := hostdisk.Wish{Volume: v.Name, ReadOnly: true, View: true, Boot: true}
 	d, err := a.host().Attach(ctx, cluster, w)
+	if err == nil && d.Filesystem == "LVM2_member" {
+		err = a.refuseDuplicatePV(v.Clone.Volume)
+	}
 	switch {
 	case err != nil || dir == "":
 		return d, err
@@ -96,6 +99,16 @@ func (a *app) attachView(ctx context.Context, cluster hostdisk.Cluster, v *api.V
 		}
 	}
 	return a.host().Attach(ctx, cluster, w)
+}
+
+// refuseDuplicatePV returns an error if this host has attached origin, whose snapshot is a physical volume.
+func (a *app) refuseDuplicatePV(origin string) error {
+	if has, err := a.host().Has(origin); err != nil || !has {
+		return err
+	}
+	return api.Errorf(api.CodeRefused, "attach the snapshot on a node that does not use "+origin,
+		"volume %s is a physical volume of LVM on this node, and lvm2 would activate no logical volume of its group "+
+			"while it sees the snapshot as a duplicate", origin)
 }
 
 // gfs2ViewOptions returns the mount options for GFS2 on the view v. The view must not join the

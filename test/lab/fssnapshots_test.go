@@ -32,6 +32,15 @@ func (h *host) refused(command, want string) {
 	}
 }
 
+// TestFSSnapshotOfAPhysicalVolume checks that no host gets a snapshot that lvm2 would see as a duplicate.
+func TestFSSnapshotOfAPhysicalVolume(t *testing.T) {
+	one, two := managedHosts(t)
+	one.MustRun(`clusteradm volume create pv --size 16M
+pvcreate $(clusteradm disk attach pv -o name); clusteradm snapshot create pv monday`)
+	one.refused("clusteradm snapshot attach pv monday", "duplicate")
+	two.MustRun("clusteradm snapshot attach pv monday; clusteradm snapshot detach pv monday")
+}
+
 // TestFSSnapshots freezes a managed filesystem for a snapshot, mounts the snapshot next to its
 // original, and rolls the filesystem back to before a growth.
 func TestFSSnapshots(t *testing.T) {
