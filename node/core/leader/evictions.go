@@ -147,3 +147,11 @@ func (ld *Leader) FencedIn(ctx context.Context, node string, epoch uint64, ev fe
 	_, err := ld.Apply(ctx, fencing.Fenced{Now: ld.Clock.Wall(), Node: node, Epoch: epoch, Evidence: ev})
 	return err
 }
+
+// TargetsCanFence reports whether a node has no shared data on foreign disks, and no initiator name that another
+// machine uses. Otherwise its fence needs a fence method or an operator, and stops all lockspaces until then.
+func TargetsCanFence(v machines.View, node string) bool {
+	rec, _ := v.Members.Get(node)
+	foreign, _ := v.Settings.Get(fencing.BeyondKey(node))
+	return len(v.Members.State().Revocable(&rec)) == len(rec.OtherInitiators) && fencing.Beyond(foreign.Value, rec.Incarnation) == ""
+}

@@ -42,8 +42,8 @@ func (w *stallWatch) observe(r *lease.Renewal, isMember bool, committed uint64, 
 	switch s := w.nodes[r.Node]; {
 	case r.Applied >= committed, !isMember && (s == nil || !s.evicted):
 		delete(w.nodes, r.Node)
-	case s != nil && s.bootID == r.BootID && s.applied == r.Applied:
-		s.last = now
+	case s != nil && s.bootID == r.BootID && (s.applied == r.Applied || s.evicted && r.Applied < s.applied):
+		s.last = now // a restarted control process begins at an earlier index
 	default:
 		if w.nodes == nil {
 			w.nodes = map[string]*stall{}
@@ -119,13 +119,13 @@ func (ld *Leader) StillStalled(node, bootID string) bool {
 func (ld *Leader) evictStalled(ctx context.Context, term uint64) {
 	for _, node := range ld.health.stalls.overdue() {
 		rec, known := ld.Record(node)
-		if !known || !rec.Active() || ld.hasLastReplica(node) || !ld.health.stalls.markEvicted(node) {
+		if !known || !rec.Active() || ld.isNeeded(node) || !ld.health.stalls.markEvicted(node) {
 			continue
 		}
 		err := ld.Raft.VerifyTerm(ctx, term)
 		if err == nil {
 			_, err = ld.Evict(ctx, localnode.MemberOf(&rec),
-				fmt.Sprintf("it has applied no entry of the Raft log for %v", status.StallTimeout))
+				fmt.Sprintf("it has applied no entry of the Raft log for %.0f s", status.StallTimeout.Seconds()))
 		}
 		if err != nil {
 			ld.health.stalls.forget(node) // the next attempt follows another timeout
@@ -134,19 +134,39 @@ func (ld *Leader) evictStalled(ctx context.Context, term uint64) {
 	}
 }
 
-// hasLastReplica reports whether a volume has an in-sync replica on the node and on no other member. An eviction
-// would then take the disk from its hosts, although the cause may be only a full system disk.
-func (ld *Leader) hasLastReplica(node string) (last bool) {
+// isNeeded reports whether the eviction of a stalled node would stop I/O or could not complete. The cause of a stall
+// may be only a full system disk, so such a node stays, and status reports it.
+func (ld *Leader) isNeeded(node string) (needed bool) {
+	voters := ld.Raft.Configuration().Voters()
 	ld.Cluster().Read(func(v machines.View) {
 		nodes := v.Members.State().Members
-		isOtherMember := func(name string) bool {
-			rec := nodes[name]
-			return name != node && rec != nil && rec.Active()
+		others := func(names []string) int {
+			return len(slices.DeleteFunc(slices.Clone(names), func(n string) bool { return n == node || nodes[n] == nil || !nodes[n].Active() }))
 		}
+		needed = 2*others(voters) <= len(voters) || fenceNeedsOperator(v, node)
 		for _, vol := range v.Storage.Shared().Volumes {
-			inSync := vol.Config.ISR
-			last = last || vol.State == storage.Ready && slices.Contains(inSync, node) && !slices.ContainsFunc(inSync, isOtherMember)
+			needed = needed || volumeNeeds(vol, node, others(vol.Config.ISR), v.Services.ServiceOfVolume(vol.Name, vol.Config.UUID) != "")
 		}
 	})
-	return last
+	return needed
+}
+
+// volumeNeeds reports whether the users of a volume would stop without the node. inSync counts the in-sync replicas
+// on the other members. If the node loses an attached disk, only a service or GFS2 continues elsewhere.
+func volumeNeeds(v *storage.Volume, node string, inSync int, ofService bool) bool {
+	return v.State == storage.Ready && slices.Contains(v.Config.ISR, node) && inSync < max(1, v.Config.MinInSync) ||
+		v.Disk.Host(node) != nil && !v.Disk.GFS2 && !ofService
+}
+
+// fenceNeedsOperator reports whether the locks or the services of a node would wait for a manual confirmation.
+func fenceNeedsOperator(v machines.View, node string) bool {
+	if len(v.Fencing.Ways(node).Ways) > 0 {
+		return false
+	}
+	for _, s := range v.Services.State().Services {
+		if s.Owner != nil && s.Owner.Node == node && s.InUse().ForeignDisk() != "" {
+			return true
+		}
+	}
+	return !TargetsCanFence(v, node)
 }

@@ -145,9 +145,8 @@ func nodeHealthProblems(p View, nodes []api.Node) (out problems) {
 				Cause: "the node is not receiving the Raft log, or its disk is slow, full or failing; " +
 					"until it catches up, its vote does not count, and it serves its volumes without the later changes, " +
 					"such as access lists, snapshots and handovers",
-				Action: fmt.Sprintf("check the disk that holds data_dir and the clusterd log on %s; if it applies nothing for %v, "+
-					"the leader evicts it, unless it has the only in-sync replica of a volume; in that case, and if the disk has "+
-					"failed, power %[1]s off, so that its other volumes fail over", n.Name, StallTimeout)})
+				Action: "check the disk that holds data_dir and the clusterd log on " + n.Name + "; if that disk has failed and the " +
+					"leader has not evicted the node after a minute, power " + n.Name + " off, so that its replicated volumes fail over"})
 		case p.Hears != nil && slices.Contains(p.Raft.Voters, n.Name) && !slices.Contains(p.Hears, n.Name):
 			out.add(api.ProblemNodeNoHeartbeats, n.Name, api.Problem{Severity: api.HealthDegraded,
 				What: fmt.Sprintf("voter %s receives no heartbeats from leader %s", n.Name, p.Raft.Leader),
@@ -264,7 +263,7 @@ func fencedNodeProblems(p *View, n *api.Node) (out problems) {
 		code, x.What = api.ProblemNodeStopped, "node "+n.Name+" was shut down cleanly and has not rejoined"
 	case p.Ills[n.Name].Stalled:
 		x.What = "node " + n.Name + " is fenced, and may not rejoin until it applies the Raft log again"
-		x.Action = "check the disk that holds data_dir and the clusterd log on " + n.Name +
+		x.Action = "check the disk that holds data_dir and the clusterd log on " + n.Name + ", and that the leader reaches " + n.Raft +
 			"; if that disk has failed, reinstall the node and replace it"
 	case n.Drained:
 		x.What = "node " + n.Name + " went down while it was drained, and has not rejoined"

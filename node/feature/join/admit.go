@@ -148,7 +148,7 @@ func (jo *Joins) admitNode(ctx context.Context, q admission) (admitted, error) {
 		return admitted{}, err
 	}
 	if jo.Lead.StillStalled(q.Node, q.BootID) {
-		return admitted{}, api.Errorf(api.CodeRefused, "check the disk that holds data_dir",
+		return admitted{}, api.Errorf(api.CodeRefused, "check the disk that holds data_dir, and that the leader reaches the node's Raft port",
 			"%s does not apply the Raft log, and may rejoin once it does", q.Node)
 	}
 	if err := jo.refuseFlapping(&rec, why); err != nil {

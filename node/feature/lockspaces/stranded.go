@@ -140,16 +140,10 @@ func usesOtherVolume(p *strandedInput, node string) bool {
 	return false
 }
 
-// targetsCanFence reports whether a node has no services, no shared data on foreign disks, and no initiator
-// name that another machine uses. Otherwise its fence may wait for an operator, and stop all lockspaces.
+// targetsCanFence reports whether a node has no services, and target-level fencing is sufficient for it.
 func targetsCanFence(v machines.View, node string) bool {
-	rec, _ := v.Members.Get(node)
-	if len(v.Members.State().Revocable(&rec)) < len(rec.OtherInitiators) {
-		return false
-	}
-	foreign, _ := v.Settings.Get(fencing.BeyondKey(node))
 	services, _ := v.Services.NodeUse(node, fsm.NodeLeaves)
-	return services == "" && fencing.Beyond(foreign.Value, rec.Incarnation) == ""
+	return services == "" && leader.TargetsCanFence(v, node)
 }
 
 // evictStranded is the leader task. It evicts at most one node in a round.
