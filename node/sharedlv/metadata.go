@@ -15,26 +15,6 @@ import (
 // WithGroup reads a volume group from the disks that lvm.conf allows, and calls use while they are open. It
 // takes no lock, because a change replaces the metadata atomically.
 func WithGroup(name string, use func(*groups.Group) error) error {
-	return scanGroup(name, func(g *groups.Group, _ []string) error { return use(g) })
-}
-
-// Devices returns the devices of this host that may be physical volumes of a group. While a physical volume is
-// missing, they include every device that cannot be read.
-func Devices(group string) (paths []string, err error) {
-	err = scanGroup(group, func(g *groups.Group, unreadable []string) error {
-		for _, p := range g.PVs {
-			paths = append(paths, p.Path)
-		}
-		if len(g.Missing) > 0 {
-			paths = append(paths, unreadable...)
-		}
-		return nil
-	})
-	return paths, err
-}
-
-// scanGroup implements WithGroup, and also passes the paths of the devices that could not be read.
-func scanGroup(name string, use func(g *groups.Group, unreadable []string) error) error {
 	h, _, err := groups.FromEnv(os.Getenv).Host()
 	if err != nil {
 		return err
@@ -50,13 +30,7 @@ func scanGroup(name string, use func(g *groups.Group, unreadable []string) error
 	if err != nil {
 		return err
 	}
-	var unreadable []string
-	for _, f := range found {
-		if slices.ContainsFunc(inv.Warnings, func(w string) bool { return strings.HasPrefix(w, f.Path+": ") }) {
-			unreadable = append(unreadable, f.Path)
-		}
-	}
-	return use(g, unreadable)
+	return use(g)
 }
 
 // Facts is what the disks of its group say about a logical volume. Sizes are in bytes.

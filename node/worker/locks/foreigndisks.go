@@ -85,7 +85,8 @@ var byUUID = regexp.MustCompile(`^(?i)[0-9a-f]{8}(-?[0-9a-f]{4}){3}-?[0-9a-f]{12
 // gfs2, a volume group, an md array or an ocfs2.
 func (b *foreignDisks) reportLockspace(ctx context.Context, name string) error {
 	if group, ok := strings.CutPrefix(name, lvmlockd); ok && group != "global" {
-		on, _ := disksOf(group)
+		on, _, complete := disksOf(group)
+		on.Others = on.Others || !complete // lvmlockd does not announce its activations, so a missing disk may be used later
 		return b.report(ctx, "volume group "+group, on)
 	}
 	if byUUID.MatchString(name) { // their disks are not looked up

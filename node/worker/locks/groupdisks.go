@@ -24,7 +24,7 @@ func (l *lvm) uses(ctx context.Context, group string, data bool) error {
 	}
 	looked := make(chan look, 1)
 	go func() { // a disk may hang, and the command must remain cancelable
-		on, seen := disksOf(group)
+		on, seen, _ := disksOf(group) // lvm2 has scanned the disks by now, and its next command is checked again
 		looked <- look{on, seen}
 	}()
 	select {
@@ -38,22 +38,21 @@ func (l *lvm) uses(ctx context.Context, group string, data bool) error {
 	}
 }
 
-// disksOf returns the disks of a volume group. Disks that cannot be examined count as foreign. A disk that is not
-// attached does not count, because lvm2 has scanned the disks before it requests a lock, and a later activation or
-// refresh is checked again. The result seen is false if no visible disk belongs to the group.
-func disksOf(group string) (on machine.Disks, seen bool) {
-	paths, err := sharedlv.Devices(group)
+// disksOf returns the disks of a volume group that this host has attached, and whether those are all. Disks that
+// cannot be examined count as foreign. The result seen is false if no visible disk belongs to the group.
+func disksOf(group string) (on machine.Disks, seen, complete bool) {
+	paths, complete, err := sharedlv.Devices(group)
 	if err != nil || len(paths) == 0 {
-		return machine.Disks{Others: true}, !errors.Is(err, groups.ErrNotFound)
+		return machine.Disks{Others: true}, !errors.Is(err, groups.ErrNotFound), false
 	}
 	for _, path := range paths {
 		d, err := machine.DisksOf(path)
 		if err != nil {
-			return machine.Disks{Others: true}, true
+			return machine.Disks{Others: true}, true, complete
 		}
 		on.Add(d)
 	}
-	return on, true
+	return on, true, complete
 }
 
 // moving implements lockd.Options.Moving.

@@ -12,7 +12,7 @@ func TestListedDeviceIsMissing(t *testing.T) {
 	dir := t.TempDir()
 	t.Setenv("LVM_SYSTEM_DIR", dir)
 	t.Setenv(groups.EnvDevices, filepath.Join(dir, "away"))
-	if on, seen := disksOf("vg0"); seen || !on.Others {
+	if on, seen, _ := disksOf("vg0"); seen || !on.Others {
 		t.Errorf("it is seen: %v, on %+v", seen, on)
 	}
 }

@@ -38,13 +38,18 @@ func TestDevicesOfAGroupWithAMissingDisk(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	check := func(when string, want ...string) {
+	check := func(when string, wantComplete bool, want ...string) {
 		t.Helper()
-		if got, err := Devices("vg0"); err != nil || !slices.Equal(got, want) {
-			t.Errorf("%s: got %v and the error %v, want %v", when, got, err, want)
+		if got, complete, err := Devices("vg0"); err != nil || complete != wantComplete || !slices.Equal(got, want) {
+			t.Errorf("%s: got %v, complete: %v, and the error %v; want %v", when, got, complete, err, want)
 		}
 	}
-	check("with both disks", first, second)
+	check("with both disks", true, first, second)
+
+	got, complete, err := devices("vg0", (&disks.Search{Named: []string{first}}).Find, h.Search.Find)
+	if err != nil || complete || !slices.Equal(got, []string{first, second}) {
+		t.Errorf("with a filtered disk: got %v, complete: %v, and the error %v", got, complete, err)
+	}
 
 	// A disk whose label is damaged cannot be told from the missing one.
 	data, err := os.ReadFile(second)
@@ -55,10 +60,18 @@ func TestDevicesOfAGroupWithAMissingDisk(t *testing.T) {
 	if err := os.WriteFile(second, data, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	check("with an unreadable disk", first, second)
+	check("with an unreadable disk", false, first, second)
 
 	if err := os.Remove(second); err != nil {
 		t.Fatal(err)
 	}
-	check("without the second disk", first)
+	check("without the second disk", false, first)
+}
+
+func TestEmptyDriveIsNotUnreadable(t *testing.T) {
+	t.Parallel()
+	inv := &groups.Inventory{Warnings: []string{"/dev/sr0: open /dev/sr0: no medium found", "/dev/sdb: input/output error"}}
+	if isUnreadable(inv, "/dev/sr0") || !isUnreadable(inv, "/dev/sdb") {
+		t.Errorf("of %q, only /dev/sdb is unreadable", inv.Warnings)
+	}
 }
