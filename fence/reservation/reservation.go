@@ -103,11 +103,12 @@ func (a *Agent) Do(ctx context.Context, act agent.Action, params map[string]stri
 			continue
 		}
 		err := a.each(ctx, name, params, func(d *disk) error {
+			// A status fails too, because the kernel may have logged in after the unfencing. A fence must work regardless.
+			if err := refuseKernelDisk("/sys", name); err != nil && act != agent.Off {
+				return err
+			}
 			switch act {
 			case agent.On:
-				if err := refuseKernelDisk("/sys", name); err != nil {
-					return err
-				}
 				return d.admit(ctx, key, params["aptpl"], out)
 			case agent.Off:
 				return d.fence(ctx, mine, key, params["aptpl"], out)
