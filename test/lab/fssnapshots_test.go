@@ -35,6 +35,7 @@ func (h *host) refused(command, want string) {
 // TestFSSnapshotOfAPhysicalVolume checks that no host gets a snapshot that lvm2 would see as a duplicate.
 func TestFSSnapshotOfAPhysicalVolume(t *testing.T) {
 	one, two := managedHosts(t)
+	testproc.Need(t, "pvcreate")
 	one.MustRun(`clusteradm volume create pv --size 16M
 pvcreate $(clusteradm disk attach pv -o name); clusteradm snapshot create pv monday`)
 	one.refused("clusteradm snapshot attach pv monday", "duplicate")

@@ -87,9 +87,13 @@ func StopAdvice(view machines.View, table, node string) string {
 	all, _ := stored.In(view) // the leader task logs a setting that cannot be decoded
 	for name, r := range all {
 		if _, isHost := r.Hosts[node]; isHost && r.Format.Table == table {
+			unmount := r.Mount
+			if r.Logical != nil {
+				unmount += " and deactivate " + r.Logical.Name
+			}
 			return fmt.Sprintf("reboot or shut down %[1]s normally, which unmounts the filesystem safely and mounts it again "+
 				"at the next boot; to stop only clusterd, first unmount %[2]s on %[1]s, and afterwards run %[3]s",
-				node, r.Mount, advice.Run("fs host add %s %s", name, node))
+				node, unmount, advice.Run("fs host add %s %s", name, node))
 		}
 	}
 	return ""

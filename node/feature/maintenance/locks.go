@@ -105,7 +105,7 @@ func lockObstacles(node, space string, holders []dlm.Holder, managed []sharedlv.
 	if len(holders) > 1 {
 		b.Why += fmt.Sprintf(", and %d more", len(holders)-1)
 	}
-	if isLVM {
+	if isLVM && first.Owner != lockd.ServedOwner && first.Resource != lockd.GroupLock && first.Resource != lockd.GlobalLock {
 		b.Next = "deactivate the logical volumes on " + node + " with lvchange -an; clusteradm lvm locks lists them"
 	}
 	return []api.Obstacle{b}

@@ -109,7 +109,7 @@ func bootProblems(leases map[string]lease.Seen) (out []api.Problem) {
 			action = "run lvchange -asy for the logical volume on the host that has activated it exclusively"
 		}
 		out = append(out, api.Problem{Code: api.ProblemNodeFstabNotMounted, Severity: api.HealthDegraded, Kind: "node", Name: node,
-			What:  node + " has not mounted " + strings.Join(dirs, ", ") + " from its /etc/fstab",
+			What:  node + " cannot complete the mount of " + strings.Join(dirs, ", ") + " from its /etc/fstab",
 			Cause: dirs[0] + ": " + report[dirs[0]], Action: action})
 	}
 	return out
