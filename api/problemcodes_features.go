@@ -112,6 +112,9 @@ const (
 	// ProblemServiceUnmanaged means that a resource of a service is running on a node outside the
 	// cluster's control.
 	ProblemServiceUnmanaged ProblemCode = "service.unmanaged"
+	// ProblemServiceUnreachable means that the address of a running service no longer answers the
+	// other nodes.
+	ProblemServiceUnreachable ProblemCode = "service.unreachable"
 	// ProblemClusterServicesLocked means that an operator has locked all services, so none will
 	// start or fail over.
 	ProblemClusterServicesLocked ProblemCode = "cluster.services-locked"

@@ -67,4 +67,6 @@ const (
 	ClusterCheck = 5
 	// Withdrawals lets the cluster clear a volume's preferred primary without clearing a later request.
 	Withdrawals = 5
+	// ServiceProbes lets a node report whether the addresses of services answer it.
+	ServiceProbes = 5
 )

@@ -2679,6 +2679,7 @@ export type ProblemCode =
   | "service.resource-conflict"
   | "service.degraded"
   | "service.unmanaged"
+  | "service.unreachable"
   | "cluster.services-locked"
   | "node.standby"
   | "node.evacuated"

@@ -26,6 +26,15 @@ type LinkReport struct {
 	// ReachesHosts lists the addresses whose holder does not answer although one of their hosts does. The
 	// node's own link then works.
 	ReachesHosts []string `json:"reaches_hosts,omitempty"`
+	// Services is like Probes for the addresses of services (clusterformat.ServiceProbes).
+	Services map[string]ServiceProbe `json:"services,omitempty"`
+}
+
+// ServiceProbe is the result of probing the address of a service.
+type ServiceProbe struct {
+	// Seq is the ownership of the service to which the result applies.
+	Seq      uint64 `json:"seq"`
+	Answered bool   `json:"answered,omitempty"`
 }
 
 // addressHosts returns a host for each of the floating addresses.

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"maps"
 	"net/netip"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -28,8 +29,9 @@ const (
 // netlink request or a probe can block, and a lease renewal must not.
 type linkWatcher struct {
 	feature.Deps
-	down   atomic.Value // LinkReport.Down
-	probes atomic.Value // a LinkReport without Down
+	down     atomic.Value // LinkReport.Down
+	probes   atomic.Value // a LinkReport without Down and Services
+	services atomic.Value // LinkReport.Services
 }
 
 // addresses returns the records of the floating addresses.
@@ -91,7 +93,8 @@ func (w *linkWatcher) resetStrandedClients(left departures, a netip.Addr) {
 func (w *linkWatcher) probeHolders(ctx context.Context) {
 	missed, hosts := missedProbes{}, hostProber{}
 	for w.Clock.Sleep(ctx, linkInterval) == nil {
-		r := placement.LinkReport{Probes: missed.update(w.addresses(), func(ip string) (bool, bool) { return probe(ctx, ip) })}
+		addresses := slices.Collect(maps.Keys(w.addresses()))
+		r := placement.LinkReport{Probes: missed.update(addresses, func(ip string) (bool, bool) { return probe(ctx, ip) })}
 		for ip, answered := range r.Probes {
 			if !answered && hosts.reaches(w.Storage(), ip, func(host string) bool { return probeHost(ctx, ip, host) }) {
 				r.ReachesHosts = append(r.ReachesHosts, ip)
@@ -104,11 +107,11 @@ func (w *linkWatcher) probeHolders(ctx context.Context) {
 // missedProbes counts the consecutive unanswered probes of each address that has ever answered.
 type missedProbes map[string]int
 
-// update probes each of the addresses once, and returns the new value of LinkReport.Probes.
-func (m missedProbes) update(addresses map[string]*storage.Address, probe func(ip string) (answered, probed bool)) map[string]bool {
-	maps.DeleteFunc(m, func(ip string, _ int) bool { return addresses[ip] == nil })
+// update probes each of the addresses once, and returns the new value of LinkReport.Probes or Services.
+func (m missedProbes) update(addresses []string, probe func(ip string) (answered, probed bool)) map[string]bool {
+	maps.DeleteFunc(m, func(ip string, _ int) bool { return !slices.Contains(addresses, ip) })
 	out := map[string]bool{}
-	for ip := range addresses {
+	for _, ip := range addresses {
 		answered, probed := probe(ip)
 		n, known := m[ip]
 		switch {
@@ -142,7 +145,8 @@ func probe(ctx context.Context, ip string) (answered, probed bool) {
 func (w *linkWatcher) report() any {
 	r, _ := w.probes.Load().(placement.LinkReport)
 	r.Down, _ = w.down.Load().(map[string]string)
-	if len(r.Down)+len(r.Probes) == 0 {
+	r.Services, _ = w.services.Load().(map[string]placement.ServiceProbe)
+	if len(r.Down)+len(r.Probes)+len(r.Services) == 0 {
 		return nil
 	}
 	return r

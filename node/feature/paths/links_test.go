@@ -12,7 +12,7 @@ func TestOnlyAnAddressThatHasAnsweredFallsSilent(t *testing.T) {
 	const ip, probes, reports = "192.0.2.50", "nnnnynnnn-nnny", "----yyynn-yyny"
 	missed, got := missedProbes{}, ""
 	for _, result := range probes {
-		report := missed.update(map[string]*storage.Address{ip: {}}, func(string) (bool, bool) { return result == 'y', result != '-' })
+		report := missed.update([]string{ip}, func(string) (bool, bool) { return result == 'y', result != '-' })
 		switch answered, reported := report[ip]; {
 		case answered:
 			got += "y"

@@ -1,6 +1,6 @@
 // Package paths serves the recorded paths of hosts, reports the problems of paths and groups, and watches
-// this node's links for the floating addresses. node/core/placement evaluates the paths, and the leader's
-// volume maintenance records them and moves the volumes.
+// this node's links for the addresses of targets and services. node/core/placement evaluates the paths, and the
+// leader's volume maintenance records them and moves the volumes.
 package paths
 
 import (
@@ -8,6 +8,8 @@ import (
 	"strings"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
 	"github.com/blockhouse-san/blockhouse/node/core/placement"
@@ -21,7 +23,7 @@ type paths struct{ feature.Deps }
 func New(deps feature.Deps) feature.Feature {
 	p, links := &paths{deps}, &linkWatcher{Deps: deps}
 	return feature.Feature{Routes: p.routes, Problems: p.problems,
-		Name: placement.LinksFeature, NodeReport: links.report, Loops: feature.Loops(links.watchCarrier, links.probeHolders)}
+		Name: placement.LinksFeature, NodeReport: links.report, Loops: feature.Loops(links.watchCarrier, links.probeHolders, links.probeServices)}
 }
 
 func (p *paths) routes(mux *httpapi.Router) {
@@ -35,7 +37,9 @@ func (p *paths) problems(view status.View) []api.Problem {
 		return nil
 	}
 	nodes, _ := p.Lead.StorageNodes()
-	return placement.NewPaths(&view.NodeInput).Problems(nodes)
+	var services map[string]*service.Service
+	p.Cluster().Read(func(v machines.View) { services = serviceAddresses(v) })
+	return append(placement.NewPaths(&view.NodeInput).Problems(nodes), unreachableServices(services, view.Leases)...)
 }
 
 func (p *paths) forget(ctx context.Context, _ api.Principal, q api.HostPathsForget) (api.Done, error) {
