@@ -88,9 +88,10 @@ func volumeOf(p View, v *storage.Volume, luns []storage.LUN) api.Volume {
 }
 
 // ReplicasFaulted reports whether the replicas of a volume are the reason that it is faulted. A full disk, too few
-// in-sync replicas and a host without a path leave the data intact, and do not count.
+// in-sync replicas and a host without a path leave the data intact, and do not count. Neither does a failover.
 func ReplicasFaulted(p View, v *storage.Volume) bool {
-	return storedVolumeOf(p, v, nil).Health == api.HealthFaulted
+	shown := storedVolumeOf(p, v, nil)
+	return shown.Health == api.HealthFaulted && shown.Next == ""
 }
 
 // storedVolumeOf returns the document of a volume, with the health of its replicas.
