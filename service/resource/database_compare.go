@@ -105,6 +105,9 @@ func (own ServerSetup) differences(running ServerSetup) (found []string, harmful
 				"the file %s of %s is missing or differs from that of the running server", own.Values[name], name)
 		}
 	}
+	if own.Zone != running.Zone && own.Zone != "" && running.Zone != "" {
+		add(false, "NOW() would jump, because the node's time zone is %s, but %s for the running server", own.Zone, running.Zone)
+	}
 	if own.Version != running.Version {
 		add(false, "the server has version %s, but the running server has %s", own.Version, running.Version)
 	}

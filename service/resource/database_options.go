@@ -152,6 +152,13 @@ func settingOf(argument string) (name, value string) {
 	return name, value
 }
 
+// SameSetting reports whether two parameters of a database are spellings of one option, such as log-bin and skip-log-bin.
+func SameSetting(a, b string) bool {
+	nameA, _ := settingOf(a)
+	nameB, _ := settingOf(b)
+	return nameA == nameB && !slices.Contains(ownParameters, nameA)
+}
+
 // given returns the settings that the service's options change, each with the value that takes
 // effect.
 func (x database) given(r placed) map[string]string {

@@ -1,6 +1,7 @@
 package resource
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"encoding/json"
@@ -13,7 +14,9 @@ import (
 	"slices"
 	"strings"
 	"syscall"
+	"time"
 
+	"github.com/blockhouse-san/blockhouse/internal/env"
 	"github.com/blockhouse-san/blockhouse/internal/text/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
 	"github.com/blockhouse-san/blockhouse/service/secret"
@@ -34,6 +37,8 @@ type ServerSetup struct {
 	Files map[string]string `json:"files,omitempty"`
 	// AppArmor is a digest of the rules that the kernel enforces for the server, or "".
 	AppArmor string `json:"apparmor,omitempty"`
+	// Zone has the offsets of the node's time zone, or is "" if the server does not use that zone.
+	Zone string `json:"zone,omitempty"`
 
 	// partial is set on a standby that cannot see all files of the server, because the service provides some of them.
 	partial bool
@@ -72,10 +77,26 @@ func (x database) readSetup(ctx context.Context, m *Machine, j job) (setup Serve
 		setup.Values[name] = j.withoutSecret(name, value)
 	}
 	setup.readFiles(j.mounts)
+	if strings.EqualFold(cmp.Or(setup.Values["default-time-zone"], "SYSTEM"), "SYSTEM") {
+		setup.Zone = zoneOffsets("/etc/localtime")
+	}
 	if profile := nodeAppArmor.enforced(l.program); profile != "" {
 		setup.AppArmor = digest(rulesOf(profile))
 	}
 	return setup, nil
+}
+
+// zoneOffsets describes the time zone in a file by its offsets in January and July, because the files of one zone
+// differ between versions of tzdata. A machine without the file uses UTC.
+func zoneOffsets(file string) string {
+	zone, err := time.LoadLocationFromTZData("", []byte(readRegularFile(file, 0)))
+	if err != nil {
+		zone = time.UTC
+	}
+	offset := func(m time.Month) string {
+		return time.Date(env.Real{}.Wall().Year(), m, 1, 0, 0, 0, 0, zone).Format("-07:00")
+	}
+	return offset(time.January) + " in January and " + offset(time.July) + " in July"
 }
 
 // readFiles sets Files to the current contents of the files that are not on the filesystems in mounts. It keeps

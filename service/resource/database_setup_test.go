@@ -176,3 +176,23 @@ func TestASetupHasNoSecretOfAPlugin(t *testing.T) {
 		t.Errorf("got %s", text)
 	}
 }
+
+func TestTimeZonesOfNodesAreCompared(t *testing.T) {
+	t.Parallel()
+	// This is a zone file of version 1 with no transitions and one type, which is one hour ahead of UTC.
+	const oneHourAhead = "TZif\x00" + "\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00" +
+		"\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00" + "\x00\x00\x00\x01\x00\x00\x00\x04" +
+		"\x00\x00\x0e\x10\x00\x00" + "CET\x00"
+	file := filepath.Join(t.TempDir(), "localtime")
+	running := ServerSetup{Zone: zoneOffsets(file)}
+	if err := os.WriteFile(file, []byte(oneHourAhead), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	found, harmful := ServerSetup{Zone: zoneOffsets(file)}.differences(running)
+	if len(found) != 1 || !strings.Contains(found[0], "is +01:00 in January and +01:00 in July, but +00:00") || harmful != "" {
+		t.Errorf("got %q, of which %q is harmful", found, harmful)
+	}
+	if found, _ := running.differences(ServerSetup{}); len(found) > 0 {
+		t.Errorf("a server with a zone of its own differs: %q", found)
+	}
+}

@@ -49,6 +49,7 @@ func (x database) inspect(ctx context.Context, m *Machine, j job) {
 		isReplica := i.checkReplication(bounded)
 		i.checkCommits(bounded, isReplica)
 		i.checkDurability()
+		i.checkListening()
 		i.checkAccounts(bounded)
 		i.checkFiles(bounded, isReplica)
 		x.saveSetup(ctx, m, j, i.changedSettings(bounded))
@@ -99,7 +100,7 @@ var readOnlySettings = []string{"super-read-only", "read-only", "transaction-rea
 func (i *inspection) readValues(ctx context.Context) {
 	names := append([]string{"version", "log-bin", "max-connections", "skip-name-resolve", "relay-log-basename",
 		"log-bin-basename", "threads-connected", "innodb-redo-log-enabled", "gtid-mode", "relay-log-recovery",
-		tmpdirSetting}, readOnlySettings...)
+		"skip-networking", tmpdirSetting}, readOnlySettings...)
 	for _, f := range flushSettings {
 		names = append(names, f.name)
 	}

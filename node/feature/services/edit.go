@@ -172,6 +172,9 @@ func (list resources) setParam(p api.ServiceParam) error {
 	if r.Params == nil {
 		r.Params = map[string]string{}
 	}
+	if r.IsDatabase() { // the options are sorted, so another spelling could override the new one
+		maps.DeleteFunc(r.Params, func(key, _ string) bool { return resource.SameSetting(key, p.Key) })
+	}
 	r.Params[p.Key] = *p.Value
 	if p.Secret {
 		r.Secret = append(r.Secret, p.Key)

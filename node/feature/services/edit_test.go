@@ -30,6 +30,8 @@ func TestEditsOfResources(t *testing.T) {
 		{api.ServiceEdit{Timeouts: []api.ServiceTimeout{{Action: "stop", Limit: time.Hour}}}, " map[bind-address:192.0.2.50]"},
 		{api.ServiceEdit{Params: []api.ServiceParam{{Resource: "mariadb:sql", Key: "max_connections", Value: new("9")}}},
 			"mariadb:sql map[bind-address:192.0.2.50 max-connections:9]"},
+		{api.ServiceEdit{Params: []api.ServiceParam{{Resource: "sql", Key: "skip-log-bin", Value: new("")},
+			{Resource: "sql", Key: "log_bin", Value: new("")}}}, "mariadb:sql map[bind-address:192.0.2.50 log-bin:]"},
 		{api.ServiceEdit{Add: []api.ServiceResource{second}}, "ip:b, mariadb:sql map[bind-address:192.0.2.50,192.0.2.51]"},
 		{api.ServiceEdit{Remove: []string{"ip"}}, "mariadb:sql map[]"},
 		{api.ServiceEdit{Order: []string{"fs", "sql", "ip"}}, "mariadb:sql, ip:ip map[bind-address:192.0.2.50]"},
