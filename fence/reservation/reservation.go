@@ -103,7 +103,7 @@ func (a *Agent) Do(ctx context.Context, act agent.Action, params map[string]stri
 			continue
 		}
 		err := a.each(ctx, name, params, func(d *disk) error {
-			// A status fails too, because the kernel may have logged in after the unfencing. A fence must work regardless.
+			// The tests of the device fail too, because the kernel may log in after the unfencing. A fence must still work.
 			if err := refuseKernelDisk("/sys", name); err != nil && act != agent.Off {
 				return err
 			}

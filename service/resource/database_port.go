@@ -3,7 +3,6 @@ package resource
 import (
 	"cmp"
 	"errors"
-	"fmt"
 	"net/netip"
 	"regexp"
 	"strconv"
@@ -13,26 +12,29 @@ import (
 )
 
 // portSetting matches the TCP port in the help text of MariaDB.
-var portSetting = regexp.MustCompile(`(?m)^port +([1-9]\d*)$`)
+var portSetting = regexp.MustCompile(`(?m)^port +(\d+)$`)
 
-// portProblem returns an error if another program keeps a database from listening at its service's IPv4 address.
-// help is the server's help text, or "".
+// portProblem returns an error if a database could not listen at its service's IPv4 address. help is the server's
+// help text, or "" if that would not show all settings.
 func (x database) portProblem(r placed, help string) error {
 	given := x.given(r)
 	first, _, _ := strings.Cut(given["bind-address"], ",")
 	if a, _ := netip.ParseAddr(first); !a.Is4() || a.IsUnspecified() || given["networking"] == "0" {
 		return nil
 	}
-	text := cmp.Or(given["port"], "3306")
+	text := given["port"]
 	if match := portSetting.FindStringSubmatch(help); match != nil {
 		text = match[1]
 	}
-	if port, _ := strconv.Atoi(text); !hasWildcardListener(port) {
-		return nil
+	if port, err := strconv.Atoi(text); err != nil || !hasWildcardListener(cmp.Or(port, defaultPort)) {
+		return nil //nolint:nilerr // the port is unknown
 	}
-	return fmt.Errorf("another program listens on port %s of all addresses, and would get the clients: "+
-		"find it with ss -ltnp, and disable it, as with systemctl disable --now mariadb mariadb.socket", text)
+	return errors.New("another program listens on the server's port at all addresses, and would get the clients: " +
+		"find it with ss -ltnp, and disable its units, such as mariadb and mariadb.socket")
 }
+
+// defaultPort is the port of a server whose setting is 0.
+const defaultPort = 3306
 
 // hasWildcardListener reports whether a TCP port is taken on all IPv4 addresses. It binds a loopback address that no
 // server uses, and does not listen, so it never conflicts with a server that is starting.
@@ -52,6 +54,6 @@ func (i *inspection) checkListening() {
 	given := i.kind.given(i.placed)
 	if _, explicit := given["networking"]; i.enabled("skip-networking") && given["bind-address"] != "" && !explicit {
 		i.degrade("no client can connect to %s, because a configuration file of this node sets skip_networking: "+
-			"remove that line, and restart the service", given["bind-address"])
+			"remove that line and restart the service, or give the service that option if it is intended", given["bind-address"])
 	}
 }

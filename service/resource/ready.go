@@ -115,7 +115,11 @@ func (x database) readyOn(ctx context.Context, m *Machine, j job, own nodeView, 
 		return l.unknownOptionError(out)
 	}
 	help, err := m.checkOptions(ctx, j, func(value string) bool { return !filepath.IsAbs(value) || own.shows(value) })
-	if err = cmp.Or(err, x.portProblem(j.placed, help)); err != nil || !tlsEnabled.MatchString(help) {
+	complete := help
+	if config := j.Params["config"]; config != "" && !own.shows(config) {
+		complete = ""
+	}
+	if err = cmp.Or(err, x.portProblem(j.placed, complete)); err != nil || !tlsEnabled.MatchString(help) {
 		return err
 	}
 	var files []string // the server does not start without them

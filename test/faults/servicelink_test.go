@@ -53,7 +53,7 @@ func TestSilentLinkOfAService(t *testing.T) {
 		t.Errorf("the cause is %q", p.Cause)
 	}
 	run(p.Command)
-	for range 15 {
+	for range 25 {
 		time.Sleep(time.Second)
 		if p, found := unreachable(); found {
 			t.Fatalf("the service is reported after its move: %+v", p)

@@ -91,7 +91,7 @@ func volumeOf(p View, v *storage.Volume, luns []storage.LUN) api.Volume {
 // in-sync replicas and a host without a path leave the data intact, and do not count. Neither does a failover.
 func ReplicasFaulted(p View, v *storage.Volume) bool {
 	shown := storedVolumeOf(p, v, nil)
-	return shown.Health == api.HealthFaulted && shown.Next == ""
+	return shown.Health == api.HealthFaulted && shown.Next == "" && !isPromoting(p.reportOf(shown.Primary, shown.UUID))
 }
 
 // storedVolumeOf returns the document of a volume, with the health of its replicas.

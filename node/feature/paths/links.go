@@ -107,7 +107,7 @@ func (w *linkWatcher) probeHolders(ctx context.Context) {
 // missedProbes counts the consecutive unanswered probes of each address that has ever answered.
 type missedProbes map[string]int
 
-// update probes each of the addresses once, and returns the new value of LinkReport.Probes or Services.
+// update probes each of the addresses once, and returns the results in the form of LinkReport.Probes.
 func (m missedProbes) update(addresses []string, probe func(ip string) (answered, probed bool)) map[string]bool {
 	maps.DeleteFunc(m, func(ip string, _ int) bool { return !slices.Contains(addresses, ip) })
 	out := map[string]bool{}

@@ -39,7 +39,8 @@ func (p *paths) problems(view status.View) []api.Problem {
 	nodes, _ := p.Lead.StorageNodes()
 	var services map[string]*service.Service
 	p.Cluster().Read(func(v machines.View) { services = serviceAddresses(v) })
-	return append(placement.NewPaths(&view.NodeInput).Problems(nodes), unreachableServices(services, view.Leases)...)
+	isHost := func(node string) bool { rec := view.Members.Members[node]; return rec != nil && rec.Roles.Host }
+	return append(placement.NewPaths(&view.NodeInput).Problems(nodes), unreachableServices(services, view.Leases, isHost)...)
 }
 
 func (p *paths) forget(ctx context.Context, _ api.Principal, q api.HostPathsForget) (api.Done, error) {

@@ -20,7 +20,7 @@ import (
 // so the other nodes probe the addresses of services.
 
 // serviceInterval is the time between two probes. With silentAfter, it exceeds the time that a service waits for a carrier.
-const serviceInterval = 4 * time.Second
+const serviceInterval = 6 * time.Second
 
 // serviceAddresses returns the service of each address.
 func serviceAddresses(v machines.View) map[string]*service.Service {
@@ -71,37 +71,44 @@ func (w *linkWatcher) probeServices(ctx context.Context) {
 }
 
 // unreachableServices reports each running service with an address that answers none of the nodes that probe it.
-func unreachableServices(services map[string]*service.Service, leases map[string]lease.Seen) (out []api.Problem) {
+func unreachableServices(services map[string]*service.Service, leases map[string]lease.Seen, isHost func(node string) bool) (out []api.Problem) {
 	reported := map[string]bool{}
 	for _, ip := range slices.Sorted(maps.Keys(services)) {
 		s := services[ip]
-		if !shouldAnswer(s) || leases[s.Owner.Node].Left <= 0 || reported[s.Name] {
+		if !shouldAnswer(s) || leases[s.Owner.Node].Left <= 0 || leases[s.Owner.Node].Suspect || reported[s.Name] {
 			continue
 		}
-		var unanswered []string
+		var probers []string
 		reached := false
 		for _, node := range slices.Sorted(maps.Keys(leases)) {
 			r, _ := lease.FeatureReport[placement.LinkReport](leases[node], placement.LinksFeature)
 			if result, probed := r.Services[ip]; probed && result.Seq == s.Owner.Seq && leases[node].Left > 0 {
-				if reached = reached || result.Answered; !result.Answered {
-					unanswered = append(unanswered, node)
-				}
+				reached, probers = reached || result.Answered, append(probers, node)
 			}
 		}
-		if reached || len(unanswered) == 0 {
+		if reached || len(probers) == 0 {
 			continue
 		}
 		reported[s.Name] = true
-		p := api.Problem{Code: api.ProblemServiceUnreachable, Severity: api.HealthFaulted, Kind: "service", Name: s.Name,
-			What: "the address " + ip + " of service " + s.Name + " does not answer",
-			Cause: "the probes of " + strings.Join(unanswered, ", ") + " no longer reach it on " + s.Owner.Node +
-				", so a cable, a port or a switch forwards nothing",
-			Action:  "check the network; if only the link of " + s.Owner.Node + " has failed, move the service",
-			Command: advice.Run("service move %s %s", s.Name, unanswered[0])}
-		if len(unanswered) == 1 { // the link of that node may be the failed one
-			p.Severity = api.HealthDegraded
-		}
-		out = append(out, p)
+		out = append(out, unreachableProblem(s, ip, probers, isHost))
 	}
 	return out
+}
+
+// unreachableProblem describes an address of a service that answers none of the probers.
+func unreachableProblem(s *service.Service, ip string, probers []string, isHost func(node string) bool) api.Problem {
+	owner := s.Owner.Node
+	p := api.Problem{Code: api.ProblemServiceUnreachable, Severity: api.HealthFaulted, Kind: "service", Name: s.Name,
+		What: "the address " + ip + " of service " + s.Name + " does not answer",
+		Cause: "the probes of " + strings.Join(probers, ", ") + " no longer reach it on " + owner +
+			", so a cable, a port or a switch forwards nothing",
+		Action: "check the network; if only the link of " + owner + " has failed, move the service"}
+	if len(probers) == 1 {
+		p.Severity = api.HealthDegraded
+		p.Action = "find out from a client whether the link of " + owner + " or that of " + probers[0] + " has failed; " +
+			"move the service only in the first case"
+	} else if i := slices.IndexFunc(probers, func(n string) bool { return isHost(n) && s.Domain.Allows(n) }); i >= 0 {
+		p.Command = advice.Run("service move %s %s", s.Name, probers[i])
+	}
+	return p
 }

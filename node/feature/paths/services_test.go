@@ -13,6 +13,7 @@ import (
 func TestReportsAServiceThatNoNodeReaches(t *testing.T) {
 	t.Parallel()
 	const ip = "192.0.2.50"
+	isHost := func(node string) bool { return node != "n2" }
 	for name, c := range map[string]struct {
 		phase   service.Phase
 		answers map[string]bool // by node
@@ -32,12 +33,15 @@ func TestReportsAServiceThatNoNodeReaches(t *testing.T) {
 			leases[node] = seen
 		}
 		db := &service.Service{Spec: service.Spec{Name: "db"}, Owner: &service.Owner{Node: "n1", Phase: c.phase}}
-		found := append(unreachableServices(map[string]*service.Service{ip: db}, leases), api.Problem{})
+		found := append(unreachableServices(map[string]*service.Service{ip: db}, leases, isHost), api.Problem{})
 		if found[0].Severity != c.want {
 			t.Errorf("%s: got %+v, want the severity %q", name, found[0], c.want)
 		}
+		if moves := found[0].Command == "clusteradm service move db n3"; moves != (c.want == api.HealthFaulted) {
+			t.Errorf("%s: the command is %q", name, found[0].Command)
+		}
 		db.Owner.Seq++
-		if found := unreachableServices(map[string]*service.Service{ip: db}, leases); len(found) > 0 {
+		if found := unreachableServices(map[string]*service.Service{ip: db}, leases, isHost); len(found) > 0 {
 			t.Errorf("%s: the probes count for the next owner: %+v", name, found)
 		}
 	}

@@ -145,6 +145,7 @@ func (list *resources) edit(q *api.ServiceEdit) error {
 			return err
 		}
 	}
+	list.dropOtherSpellings(q.Params)
 	for _, t := range q.Timeouts {
 		if err := list.setTimeout(t); err != nil {
 			return err
@@ -172,15 +173,24 @@ func (list resources) setParam(p api.ServiceParam) error {
 	if r.Params == nil {
 		r.Params = map[string]string{}
 	}
-	if r.IsDatabase() { // the options are sorted, so another spelling could override the new one
-		maps.DeleteFunc(r.Params, func(key, _ string) bool { return resource.SameSetting(key, p.Key) })
-	}
 	r.Params[p.Key] = *p.Value
 	if p.Secret {
 		r.Secret = append(r.Secret, p.Key)
 	}
 	r.Params = byPath(api.ServiceResource{Params: r.Params})
 	return nil
+}
+
+// dropOtherSpellings removes the other spellings of each option of a database that params have set. The server
+// gets the options in alphabetical order, so another spelling could override the new one.
+func (list resources) dropOtherSpellings(params []api.ServiceParam) {
+	for _, p := range slices.Backward(params) {
+		i, _ := list.find(p.Resource) // setParam has found it
+		set := strings.ReplaceAll(p.Key, "_", "-")
+		if _, has := list[i].Params[set]; has && list[i].IsDatabase() {
+			maps.DeleteFunc(list[i].Params, func(key, _ string) bool { return key != set && resource.SameSetting(key, set) })
+		}
+	}
 }
 
 func (list resources) setTimeout(t api.ServiceTimeout) error {
