@@ -1,6 +1,7 @@
 package sharedlv
 
 import (
+	"errors"
 	"os"
 	"slices"
 	"strings"
@@ -30,14 +31,19 @@ func devices(group string, findAllowed, findAll func() ([]disks.Found, error)) (
 	}
 	inv := groups.Scan(allowed, false)
 	defer inv.Close()
-	g, err := inv.Group(group)
-	if err != nil {
+	if _, err := inv.Group(group); errors.Is(err, groups.ErrNotFound) {
 		return nil, false, err
 	}
-	for _, p := range g.PVs {
-		paths = append(paths, p.Path)
+	var missing []*meta.PV
+	for _, g := range inv.Groups { // the disk of a guest can have another group of that name
+		if g.Name == group {
+			missing = append(missing, g.Missing...)
+			for _, p := range g.PVs {
+				paths = append(paths, p.Path)
+			}
+		}
 	}
-	if len(g.Missing) == 0 {
+	if len(missing) == 0 {
 		return paths, true, nil
 	}
 	for _, f := range allowed {
@@ -52,7 +58,7 @@ func devices(group string, findAllowed, findAll func() ([]disks.Found, error)) (
 	unfiltered := groups.Scan(all, false)
 	defer unfiltered.Close()
 	for _, p := range unfiltered.PVs {
-		if slices.ContainsFunc(g.Missing, func(m *meta.PV) bool { return m.ID == p.Label.ID }) {
+		if slices.ContainsFunc(missing, func(m *meta.PV) bool { return m.ID == p.Label.ID }) {
 			paths = append(paths, p.Path)
 		}
 	}

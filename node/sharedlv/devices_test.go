@@ -51,6 +51,18 @@ func TestDevicesOfAGroupWithAMissingDisk(t *testing.T) {
 		t.Errorf("with a filtered disk: got %v, complete: %v, and the error %v", got, complete, err)
 	}
 
+	guest := filepath.Join(dir, "guest")
+	h.Search.Named = []string{guest}
+	err = errors.Join(os.WriteFile(guest, make([]byte, 4<<20), 0o600), h.Label(t.Context(), guest, groups.NewPV{ID: id(4), Areas: 1}, accept),
+		h.Create(t.Context(), "vg0", id(5), 2048, []string{guest}, func(*meta.Group) error { return nil }))
+	if err != nil {
+		t.Fatal(err)
+	}
+	both := (&disks.Search{Named: []string{first, second, guest}}).Find
+	if got, complete, err := devices("vg0", both, both); err != nil || !complete || len(got) != 3 {
+		t.Errorf("with a guest's group of the same name: got %v, complete: %v, and the error %v", got, complete, err)
+	}
+
 	// A disk whose label is damaged cannot be told from the missing one.
 	data, err := os.ReadFile(second)
 	if err != nil {
