@@ -273,8 +273,24 @@ func fencedNodeProblems(p *View, n *api.Node) (out problems) {
 		x.Action += "; only if the node will never return or was reinstalled, replace it"
 		x.Command = advice.Run("node replace %s", n.Name)
 	}
+	if names := p.revokedInitiators(n.Name); len(names) > 0 && code == api.ProblemNodeFenced {
+		x.Cause += "; a guest that logs in as " + strings.Join(names, " or ") + " is refused on every node, because " +
+			n.Name + " has used that name and may still be running"
+		x.Action += "; to start such a guest elsewhere, make sure that " + n.Name + " is off, and run " + advice.Run("fence_manual %s", n.Name)
+	}
 	out.add(code, n.Name, x)
 	return out
+}
+
+// revokedInitiators returns the additional initiator names of a node that the targets still refuse.
+func (p *View) revokedInitiators(node string) []string {
+	if p.Members == nil {
+		return nil
+	}
+	if r := p.Members.Members[node]; r != nil && !r.InitiatorsReleased {
+		return r.RevokedInitiators
+	}
+	return nil
 }
 
 // workerStartGrace is how long after its admission a node may take to start its workers.
