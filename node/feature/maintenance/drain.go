@@ -87,6 +87,7 @@ func (m *maintenance) showDrain(ctx context.Context, _ api.Principal, req api.By
 		}
 		m.mu.Unlock()
 		m.Cluster().Read(func(v machines.View) { found, notes = exceptManagedMounts(v, found, node) })
+		notes = append(notes, attachedDisksNote(p.Storage, node)...)
 		found = slices.Concat(found, services.Obstacles(m.Deps, node), m.locksOn(ctx, p, node))
 	}
 	since, drained := p.Drained[node]
@@ -105,6 +106,24 @@ func exceptManagedMounts(v machines.View, found []api.Obstacle, node string) (ob
 		}
 	}
 	return obstacles, notes
+}
+
+// attachedDisksNote returns a note if the kernel of a node has disks of the cluster. A drain does not move their
+// users, and the node is fenced if only clusterd stops.
+func attachedDisksNote(st *storage.State, node string) []string {
+	var names []string
+	for _, v := range st.Volumes {
+		if h := v.Disk.Host(node); h != nil && h.Member && h.Process == "" {
+			names = append(names, v.Name)
+		}
+	}
+	if len(names) == 0 {
+		return nil
+	}
+	slices.Sort(names)
+	return []string{fmt.Sprintf("%[1]s has attached %[2]s, and the drain does not move the guests or programs that use those disks; "+
+		"a reboot or shutdown stops them in order, but if only clusterd stops, %[1]s is fenced and their I/O hangs: "+
+		"first stop them and run clusteradm disk logout, and afterwards run clusteradm disk attach --all", node, strings.Join(names, ", "))}
 }
 
 func (m *maintenance) forgetRemoved(ctx context.Context) {
