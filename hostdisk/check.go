@@ -51,7 +51,8 @@ func (h *Host) Check(ctx context.Context, c Cluster, volume string) (d Disk, fau
 	}
 	g, err := c.Attach(ctx, api.DiskAttach{Volume: volume, Held: true})
 	if err != nil && isNotAttached(err) {
-		return d, []Fault{{err.Error(), advice.Run("disk detach %s --force", volume) + ", then " + again}}, nil
+		return d, []Fault{{err.Error(), again + "; only if that is refused, " + advice.Run("disk detach %s --force", volume) +
+			", then " + again}}, nil
 	}
 	if err != nil {
 		return d, nil, err
