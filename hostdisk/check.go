@@ -52,7 +52,7 @@ func (h *Host) Check(ctx context.Context, c Cluster, volume string) (d Disk, fau
 	g, err := c.Attach(ctx, api.DiskAttach{Volume: volume, Held: true})
 	if err != nil && isNotAttached(err) {
 		return d, []Fault{{err.Error(), again + "; only if that is refused, " + advice.Run("disk detach %s --force", volume) +
-			", then " + again}}, nil
+			", which discards the queued writes, then " + again}}, nil
 	}
 	if err != nil {
 		return d, nil, err

@@ -3,6 +3,7 @@ package verbs
 import (
 	"cmp"
 	"context"
+	"slices"
 	"strings"
 
 	"github.com/google/uuid"
@@ -88,7 +89,8 @@ func (a *app) attachView(ctx context.Context, cluster hostdisk.Cluster, v *api.V
 	switch {
 	case err != nil || dir == "":
 		return d, err
-	case d.Filesystem == "" || strings.Contains(d.Filesystem, " "): // such as "a partition table"
+	case slices.Contains([]string{"", "LVM2_member", "crypto_LUKS", "swap"}, d.Filesystem),
+		strings.Contains(d.Filesystem, " "): // such as "a partition table"
 		return d, api.Errorf(api.CodeRefused, "repeat the command without --mount, and see clones.md in the manual",
 			"the snapshot has no filesystem that --mount supports")
 	}

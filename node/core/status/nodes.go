@@ -257,6 +257,11 @@ func fencedNodeProblems(p *View, n *api.Node) (out problems) {
 	}
 	if !fencing.StoppedInOrder(n.Reason) {
 		x.Cause += p.exitedNote(n.Name, x.Cause)
+		if names := p.revokedInitiators(n.Name); len(names) > 0 {
+			x.Cause += "; an initiator, such as a guest, cannot log in as " + advice.Abridge(names, 3) + ", because " +
+				n.Name + " has used that name and may still be running"
+			x.Action += "; to use such a name elsewhere, make sure that " + n.Name + " is off, and run " + advice.Run("fence_manual %s", n.Name)
+		}
 	}
 	switch {
 	case fencing.StoppedInOrder(n.Reason):
@@ -272,11 +277,6 @@ func fencedNodeProblems(p *View, n *api.Node) (out problems) {
 		x.What = "node " + n.Name + " is fenced and has not rejoined"
 		x.Action += "; only if the node will never return or was reinstalled, replace it"
 		x.Command = advice.Run("node replace %s", n.Name)
-	}
-	if names := p.revokedInitiators(n.Name); len(names) > 0 && code == api.ProblemNodeFenced {
-		x.Cause += "; a guest that logs in as " + strings.Join(names, " or ") + " is refused on every node, because " +
-			n.Name + " has used that name and may still be running"
-		x.Action += "; to start such a guest elsewhere, make sure that " + n.Name + " is off, and run " + advice.Run("fence_manual %s", n.Name)
 	}
 	out.add(code, n.Name, x)
 	return out

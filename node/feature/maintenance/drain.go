@@ -122,8 +122,9 @@ func attachedDisksNote(st *storage.State, node string) []string {
 	}
 	slices.Sort(names)
 	return []string{fmt.Sprintf("%[1]s has attached %[2]s, and the drain does not move the guests or programs that use those disks; "+
-		"a reboot or shutdown stops them in order, but if only clusterd stops, %[1]s is fenced and their I/O hangs: "+
-		"first stop them and run clusteradm disk logout, and afterwards run clusteradm disk attach --all", node, strings.Join(names, ", "))}
+		"a reboot or shutdown stops them in order, but if only clusterd stops, %[1]s is fenced and their I/O hangs; "+
+		"to stop only clusterd, first stop those users, deactivate any logical volumes and run clusteradm disk logout on %[1]s, "+
+		"and afterwards run clusteradm disk attach --all there", node, strings.Join(names, ", "))}
 }
 
 func (m *maintenance) forgetRemoved(ctx context.Context) {
