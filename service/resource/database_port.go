@@ -43,7 +43,7 @@ func hasWildcardListener(port int) bool {
 	if err != nil {
 		return false
 	}
-	defer unix.Close(fd)
+	defer func() { _ = unix.Close(fd) }()
 	return unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_REUSEADDR, 1) == nil &&
 		errors.Is(unix.Bind(fd, &unix.SockaddrInet4{Addr: [4]byte{127, 255, 255, 254}, Port: port}), unix.EADDRINUSE)
 }
