@@ -21,7 +21,7 @@ func manualFenceProblems(v machines.View) (out []api.Problem) {
 			What:    "if " + rec.Name + " fails, its locks block the other nodes until it reboots or you confirm its fence",
 			Cause:   "it has no fence method, and it uses " + fencing.ExplainBeyond(shared),
 			Action:  "add a fence device, and make it a method of the node",
-			Command: advice.Run("fence method set %s METHOD=DEVICE", rec.Name)})
+			Command: advice.Run("fence method set %s --help", rec.Name)})
 	}
 	return out
 }
