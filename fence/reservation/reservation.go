@@ -104,8 +104,10 @@ func (a *Agent) Do(ctx context.Context, act agent.Action, params map[string]stri
 		}
 		err := a.each(ctx, name, params, func(d *disk) error {
 			// The tests of the device fail too, because the kernel may log in after the unfencing. A fence must still work.
-			if err := refuseKernelDisk("/sys", name); err != nil && act != agent.Off {
-				return err
+			if act != agent.Off {
+				if err := refuseKernelDisk("/sys", name); err != nil {
+					return err
+				}
 			}
 			switch act {
 			case agent.On:

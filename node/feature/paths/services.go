@@ -72,7 +72,14 @@ func (w *linkWatcher) probeServices(ctx context.Context) {
 
 // unreachableServices reports each running service with an address that answers none of the nodes that probe it.
 func unreachableServices(services map[string]*service.Service, leases map[string]lease.Seen, isHost func(node string) bool) (out []api.Problem) {
-	reported := map[string]bool{}
+	results := map[string]map[string]placement.ServiceProbe{} // by running node and address
+	for node, l := range leases {
+		if l.Left > 0 {
+			r, _ := lease.FeatureReport[placement.LinkReport](l, placement.LinksFeature)
+			results[node] = r.Services
+		}
+	}
+	nodes, reported := slices.Sorted(maps.Keys(results)), map[string]bool{}
 	for _, ip := range slices.Sorted(maps.Keys(services)) {
 		s := services[ip]
 		if !shouldAnswer(s) || leases[s.Owner.Node].Left <= 0 || leases[s.Owner.Node].Suspect || reported[s.Name] {
@@ -80,9 +87,8 @@ func unreachableServices(services map[string]*service.Service, leases map[string
 		}
 		var probers []string
 		reached := false
-		for _, node := range slices.Sorted(maps.Keys(leases)) {
-			r, _ := lease.FeatureReport[placement.LinkReport](leases[node], placement.LinksFeature)
-			if result, probed := r.Services[ip]; probed && result.Seq == s.Owner.Seq && leases[node].Left > 0 {
+		for _, node := range nodes {
+			if result, probed := results[node][ip]; probed && result.Seq == s.Owner.Seq {
 				reached, probers = reached || result.Answered, append(probers, node)
 			}
 		}
