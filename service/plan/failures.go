@@ -3,6 +3,7 @@ package plan
 import (
 	"cmp"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/internal/retry"
@@ -111,11 +112,20 @@ func (p *picker) ban(s *service.Service, node string) *service.Failure {
 	}
 	if !p.lastResort {
 		delay = Retry
+	} else if last != nil && takesAddress(last) {
+		delay = firstRetry
 	}
 	if last == nil || !p.recent(last, delay) {
 		return nil
 	}
 	return last
+}
+
+// takesAddress reports whether the failed resource takes an address. Such a resource fails on every node while a
+// switch is down, and the service must return soon after the switch.
+func takesAddress(f *service.Failure) bool {
+	kind, _, _ := strings.Cut(f.Resource, ":")
+	return kind == "ip" || kind == service.TypeNAS
 }
 
 // retryNode returns a node on which the start has failed and is due to be repeated, or "". The

@@ -73,6 +73,16 @@ func fails(node string, during service.Phase, at time.Duration, hard bool) func(
 	}
 }
 
+// failsTwice records two failed starts of a resource on n1, the second of them a minute ago.
+func failsTwice(resource string) func(*service.Service) {
+	return func(s *service.Service) {
+		for _, age := range []time.Duration{3 * time.Minute, time.Minute} {
+			fails("n1", service.Starting, age, false)(s)
+			s.Failures[len(s.Failures)-1].Resource = resource
+		}
+	}
+}
+
 func keepsFailing(node string, times int) func(*service.Service) {
 	return func(s *service.Service) {
 		for range times {
@@ -202,9 +212,12 @@ func TestNext(t *testing.T) {
 		{"the last node is retried after a minute", nodes("n1"),
 			[]*service.Service{one("a", fails("n1", service.Starting, time.Minute, false))}, "",
 			"start a on n1 | a: it is about to start on n1"},
-		{"and then after two", nodes("n1"), []*service.Service{one("a", fails("n1", service.Starting, 3*time.Minute,
-			false), fails("n1", service.Starting, time.Minute, false))}, "",
-			"| a: n1: start of ip:a: no"},
+		{"and then after two", nodes("n1"), []*service.Service{one("a", failsTwice("script:a"))}, "",
+			"| a: n1: start of script:a: no"},
+		{"except for an address, which may wait for a switch", nodes("n1"), []*service.Service{one("a", failsTwice("ip:a"))}, "",
+			"start a on n1 | a: it is about to start on n1"},
+		{"or a NAS server", nodes("n1"), []*service.Service{one("a", failsTwice("nas:a"))}, "",
+			"start a on n1 | a: it is about to start on n1"},
 		{"but not while another node can take it", nodes("n1", "n2"),
 			[]*service.Service{one("a", database(false), fails("n1", service.Starting, 5*time.Minute, false))}, "",
 			"start a on n2 | a: it is about to start on n2"},
