@@ -11,4 +11,7 @@ const (
 	// ProblemNodeStorageUnmounted means that the disk that held a node's storage.dir is not mounted, so
 	// the node neither opens nor creates replicas.
 	ProblemNodeStorageUnmounted ProblemCode = "node.storage-unmounted"
+	// ProblemNodeVolumeDiskFailing means that a test write to the node's storage.dir has failed or hangs, so its
+	// replicas may be lost although they count as in sync.
+	ProblemNodeVolumeDiskFailing ProblemCode = "node.volume-disk-failing"
 )

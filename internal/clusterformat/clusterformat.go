@@ -69,4 +69,6 @@ const (
 	Withdrawals = 5
 	// ServiceProbes lets a node report whether the addresses of services answer it.
 	ServiceProbes = 5
+	// DiskTests lets a node report that its test writes to the volume directory fail.
+	DiskTests = 5
 )

@@ -2731,6 +2731,7 @@ export type ProblemCode =
   | "replica.set-aside"
   | "volume.unrecorded"
   | "node.storage-unmounted"
+  | "node.volume-disk-failing"
   | "cluster.recovery-unconfirmed"
   | "cluster.recovery-incomplete"
   | "volume.snapshot-lost"

@@ -73,6 +73,12 @@ func SetAsideProblems(p View) (out []api.Problem) {
 				Action:  "mount the data disk on " + node + ", or correct storage.dir; the node then continues automatically",
 				Command: advice.Run("node show %s", node)})
 		}
+		if test, failed := lease.FeatureReport[ipc.DiskTestReport](p.Leases[node], ipc.DiskTestFeature); failed {
+			out = append(out, api.Problem{Severity: api.HealthDegraded, Code: api.ProblemNodeVolumeDiskFailing, Kind: "node",
+				Name: node, What: "the data disk of node " + node + " fails", Cause: "a test write has failed: " + test.Failure,
+				Action:  "check the kernel log of " + node + ", and repair or replace the disk; its replicas may be unusable",
+				Command: "clusteradm volume list"})
+		}
 		for _, s := range r.Oldest {
 			if p.Storage.Volumes[s.ID] == nil {
 				out = append(out, setAsideProblem(node, &s))

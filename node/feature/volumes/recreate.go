@@ -4,12 +4,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
 	"slices"
 	"time"
 
 	"github.com/google/uuid"
-	"golang.org/x/sys/unix"
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/internal/text/advice"
@@ -73,7 +71,7 @@ func (m *Replicas) recreateReplica(ctx context.Context, who api.Principal, v *st
 // probeDisk makes a node perform a test write in its volume directory.
 func (m *Stores) probeDisk(ctx context.Context, node string) error {
 	if node == m.Self().Node {
-		return m.testVolumeDir()
+		return m.volumeDir().TestWrite()
 	}
 	p, err := m.Peer(node)
 	if err != nil {
@@ -86,39 +84,21 @@ func (m *Stores) probeDisk(ctx context.Context, node string) error {
 var routeDiskProbe = httpapi.NodeRoute[api.None, api.Done]("POST", PathDiskProbe, api.ForMembers)
 
 func (m *Stores) diskProbeHandler(context.Context, api.Principal, api.None) (api.Done, error) {
-	if err := m.testVolumeDir(); err != nil {
+	if err := m.volumeDir().TestWrite(); err != nil {
 		return api.Done{}, api.Errorf(api.CodeRefused, "", "%v", err)
 	}
 	return api.Done{APIVersion: api.Version, Message: "the disk is writable"}, nil
 }
 
+func (m *Stores) volumeDir() volumedir.Dir {
+	return volumedir.Dir{Path: m.Config.VolumeDir(), DataDir: m.Config.DataDir}
+}
+
 // checkMounted returns an error if the disk of this node's volume directory is not mounted.
 func (m *Stores) checkMounted() error {
-	err := volumedir.Dir{Path: m.Config.VolumeDir(), DataDir: m.Config.DataDir}.Check()
+	err := m.volumeDir().Check()
 	if errors.Is(err, volumedir.ErrUnmounted) {
 		return err
 	}
 	return nil
-}
-
-// testVolumeDir returns an error if this node's volume directory cannot take a replica.
-func (m *Stores) testVolumeDir() error {
-	if err := m.checkMounted(); err != nil {
-		return err
-	}
-	return testWrite(m.Config.VolumeDir())
-}
-
-// testWrite writes a block to an unnamed temporary file in dir and syncs it.
-func testWrite(dir string) error {
-	fd, err := unix.Open(dir, unix.O_TMPFILE|unix.O_RDWR|unix.O_CLOEXEC, 0o600)
-	if errors.Is(err, unix.EOPNOTSUPP) || errors.Is(err, unix.EISDIR) {
-		return nil // skip the test on a filesystem without O_TMPFILE
-	}
-	if err != nil {
-		return &os.PathError{Op: "write to", Path: dir, Err: err}
-	}
-	f := os.NewFile(uintptr(fd), dir)
-	_, err = f.Write(make([]byte, 4096))
-	return errors.Join(err, f.Sync(), f.Close())
 }

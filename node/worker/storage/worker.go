@@ -65,7 +65,12 @@ func Run(ctx context.Context, cfg config.Config, log *zap.Logger) error {
 	w.connect()
 	aside := &setAsideFeature{setAsideStore: &w.aside}
 	aside.load()
-	w.features = []feature{aside, &portalFeature{worker: w}}
+	diskTest := &diskTestFeature{clock: clock, format: w.reps.format.Load,
+		write: volumedir.Dir{Path: cfg.VolumeDir(), DataDir: cfg.DataDir}.TestWrite}
+	if cfg.Roles.Storage {
+		go diskTest.run(ctx)
+	}
+	w.features = []feature{aside, diskTest, &portalFeature{worker: w}}
 	err := w.history.dropDiscardedPromises()
 	if err != nil {
 		return err
