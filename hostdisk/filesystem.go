@@ -26,6 +26,9 @@ const (
 	blkidUnsure  = 8
 )
 
+// partitionTable is the type of a partitioned disk's contents.
+const partitionTable = "a partition table"
+
 // filesystemOf returns the type of a disk's contents, such as ext4, gfs2, LVM2_member or "a
 // partition table". It returns "" if it recognizes nothing, which does not mean that the disk is
 // empty.
@@ -46,7 +49,7 @@ func filesystemOf(ctx context.Context, dev string) (string, error) {
 		return t, nil
 	}
 	if openiscsi.Value([]byte(out), "PTTYPE") != "" {
-		return "a partition table", nil
+		return partitionTable, nil
 	}
 	return "a signature that blkid recognizes", nil
 }

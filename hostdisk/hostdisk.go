@@ -71,6 +71,9 @@ type Wish struct {
 	// Protect makes the mount point immutable until Detach, so that no files collect in it while the
 	// filesystem is not mounted.
 	Protect bool `json:"protect,omitempty"`
+	// NoAutoactivation keeps this host from activating the volume groups and RAID arrays on the disk, which
+	// may belong to a virtual machine. It lasts until the disk is detached.
+	NoAutoactivation bool `json:"no_autoactivation,omitempty"`
 	// NoMount leaves the filesystem unmounted for now, even if a mount point is recorded for boot.
 	NoMount bool `json:"-"`
 	// Portable makes Mkfs create a filesystem for a user who is not root and who moves it between
@@ -291,6 +294,7 @@ func (h *Host) attachWithRecords(ctx context.Context, c Cluster, w Wish) (Disk, 
 	}
 	w.Shared, w.View, w.Protect = w.Shared || before.Shared, w.View || before.View, w.Protect || before.Protect
 	w.ReadOnly = w.ReadOnly || before.ReadOnly || was.ReadOnly
+	w.NoAutoactivation = w.NoAutoactivation || before.NoAutoactivation
 	if err := w.applyReadOnly(); err != nil {
 		return Disk{}, err
 	}
@@ -463,6 +467,12 @@ func (h *Host) attach(ctx context.Context, c Cluster, w, before *Wish, was *runt
 	if err := h.prepare(ctx, w.Volume, &g, &now); err != nil {
 		return d, g, err
 	}
+	if w.NoAutoactivation {
+		if err := preventAutoactivation(ctx, g.WWID); err != nil {
+			return d, g, err
+		}
+	}
+	reserveForMultipath(ctx, g.WWID)
 	if d.Paths, err = h.login(ctx, &g); err != nil {
 		return d, g, err
 	}
@@ -671,7 +681,8 @@ func (h *Host) detachFor(ctx context.Context, c Cluster, volume string, force bo
 // cleanUp removes the files of a detached disk, and with the last disk the setup that all disks
 // share. If pending names a target, a record of it remains until the logout has succeeded.
 func (h *Host) cleanUp(ctx context.Context, volume, wwid, pending string) error {
-	err := errors.Join(remove(filepath.Join(wishDir, volume+".json")), remove(multipathFileOf(wwid)))
+	err := errors.Join(remove(filepath.Join(wishDir, volume+".json")), remove(multipathFileOf(wwid)),
+		allowAutoactivation(ctx, wwid))
 	if err == nil && pending != "" {
 		return writeRecord(runDir, volume, runtimeRecord{Target: pending, Detached: wwid})
 	}

@@ -207,6 +207,14 @@ func (h *Host) restoreQueueing(ctx context.Context, wwid string) {
 // the events of a new disk.
 const deviceTime = 4 * time.Minute
 
+// reserveForMultipath adds a WWID to the wwids file before the disk's paths appear. udev would otherwise activate
+// a volume group or an array on the first path, and multipathd could not open that path.
+func reserveForMultipath(ctx context.Context, wwid string) {
+	if mapOf(wwid) == "" {
+		_, _ = runTool(ctx, "multipath", "-a", wwid) // addMultipathPaths repeats this, and reports a failure
+	}
+}
+
 // addMultipathPaths adds block devices to multipathd as paths, and returns the reason if that
 // fails. By default multipathd accepts only WWIDs that were added explicitly (find_multipaths), and
 // it identifies a device by its udev properties.
@@ -256,6 +264,7 @@ func failWithoutPath(ctx context.Context, wwid string) {
 // path.
 func (h *Host) dropMap(ctx context.Context, wwid string, force bool) error {
 	if mapOf(wwid) == "" {
+		_, _ = runTool(ctx, "multipath", "-w", wwid) // an attach may have failed after reserveForMultipath
 		return nil
 	}
 	if force {

@@ -103,6 +103,7 @@ done
 	b.WriteString("done\n")
 	fmt.Fprintf(&b, secretScript, openiscsi.RecordLock, openiscsi.Dir, openiscsi.RecordDir, g.Target, iface,
 		secretSetting, g.Secret)
+	fmt.Fprintf(&b, "multipath -a %s >/dev/null || true\n", g.WWID) // as reserveForMultipath does
 	b.WriteString(loop)
 	fmt.Fprintf(&b, `	$n -l || echo "cannot log in to $portal yet" >&2
 done

@@ -102,7 +102,12 @@ func (a *app) diskAttachCmd() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return a.printAttached(d)
+			err = a.printAttached(d)
+			if d.MayAutoactivate() && !w.NoAutoactivation && !w.Shared {
+				fmt.Fprintf(a.Err, "note: this host activates any LVM or RAID on %s. If the disk belongs to a virtual machine, "+
+					"detach it and run %s\n", clean(d.Volume), advice.Run("disk attach %s --no-autoactivation", d.Volume))
+			}
+			return err
 		})
 	attach := c.RunE
 	c.RunE = func(c *cobra.Command, args []string) error {
@@ -120,6 +125,10 @@ func (a *app) diskAttachCmd() *cobra.Command {
 		if all && w.ReadOnly {
 			return usagef("clusteradm disk attach VOLUME --read-only",
 				"disk attach: --read-only applies to one volume, not to --all")
+		}
+		if w.NoAutoactivation && (all || other != "") {
+			return usagef("clusteradm disk attach VOLUME --no-autoactivation",
+				"disk attach: --no-autoactivation applies to one volume on this host, not to --all or --print")
 		}
 		return nil
 	}
@@ -144,6 +153,9 @@ up the disk there without Blockhouse. If HOST has a token, it can then also run
 With --read-only, the targets refuse all writes from this host until the disk is
 detached. --mkfs refuses a disk that is not empty.
 
+Use --no-autoactivation for the disk of a virtual machine. The host otherwise
+activates the guest's volume groups and RAID arrays, which can corrupt them.
+
 It is safe to repeat the command. It repairs a broken setup and changes nothing
 else.`
 	c.Example = "  clusteradm disk attach db --mount /srv/db --mkfs ext4"
@@ -152,6 +164,7 @@ else.`
 	f.StringVar(&w.Mkfs, "mkfs", "", "create a filesystem of this type if the disk is empty: ext4 or xfs")
 	f.BoolVar(&w.Shared, "shared", false, "allow other hosts to attach the volume at the same time")
 	f.BoolVar(&w.ReadOnly, "read-only", false, "write-protect the disk for this host")
+	f.BoolVar(&w.NoAutoactivation, "no-autoactivation", false, "keep this host from activating LVM or RAID on the disk")
 	f.StringVar(&token, "token", "", "authenticate with this file from \"host token create\", on a host that is not a node")
 	f.StringVar(&other, "print", "", "attach the volume to the named host instead, and print a setup script for that host")
 	f.BoolVar(&all, "all", false, "reattach all disks that this host had before it rebooted")

@@ -95,7 +95,8 @@ func (d *disks) Attach(ctx context.Context, w resource.Disk) error {
 		ctx, cancel = context.WithTimeout(hostdisk.KeepCancellation(ctx), attachTime)
 		defer cancel()
 	}
-	wish := hostdisk.Wish{Volume: w.Volume, Mount: w.Mount, Options: w.Options, Mkfs: w.Mkfs, Shared: w.Shared}
+	wish := hostdisk.Wish{Volume: w.Volume, Mount: w.Mount, Options: w.Options, Mkfs: w.Mkfs, Shared: w.Shared,
+		NoAutoactivation: w.Mount == ""} // only the service's resources may activate anything, because they also stop it
 	for end := (time.Time{}); ; {
 		_, err := d.attach(ctx, wish)
 		if end.IsZero() {

@@ -1,0 +1,56 @@
+package hostdisk
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"path/filepath"
+
+	"github.com/blockhouse-san/blockhouse/internal/files/durable"
+)
+
+// autoactivationRuleFile returns the path of the udev rule for one disk. Like hideRuleFile, it comes after the
+// rules that run blkid, and before those of mdadm and LVM.
+func autoactivationRuleFile(wwid string) string {
+	return "/run/udev/rules.d/61-blockhouse-disk-" + wwid + ".rules"
+}
+
+// autoactivationRule renames the two types of contents that udev activates, on a disk, its paths and their
+// partitions. LVM and mdadm read the labels themselves, so their commands still work.
+func autoactivationRule(wwid string) string {
+	const rename = `ENV{ID_FS_TYPE}=="LVM2_member|linux_raid_member", ENV{ID_FS_TYPE}="blockhouse_inactive"`
+	return fmt.Sprintf(`SUBSYSTEM=="block", ENV{ID_SERIAL}=="%[1]s", %[2]s
+SUBSYSTEM=="block", ENV{DM_UUID}=="*mpath-%[1]s", %[2]s
+`, wwid, rename)
+}
+
+// preventAutoactivation keeps udev from activating the volume groups and RAID arrays on a disk, until the disk
+// is detached or the host reboots. A thin pool or an array that is active in two kernels is corrupted.
+func preventAutoactivation(ctx context.Context, wwid string) error {
+	path := autoactivationRuleFile(wwid)
+	err := os.MkdirAll(filepath.Dir(path), 0o755)
+	if err == nil {
+		err = durable.WriteFile(path, []byte(autoactivationRule(wwid)), 0o644)
+	}
+	if err != nil {
+		return fmt.Errorf("install the udev rule that prevents autoactivation: %w", err)
+	}
+	reloadUdev(ctx)
+	return nil
+}
+
+// allowAutoactivation removes the rule of preventAutoactivation, if the disk has one.
+func allowAutoactivation(ctx context.Context, wwid string) error {
+	path := autoactivationRuleFile(wwid)
+	if !exists(path) {
+		return nil
+	}
+	defer reloadUdev(ctx)
+	return remove(path)
+}
+
+// MayAutoactivate reports whether the disk may contain a volume group or a RAID array, which udev activates
+// unless Wish.NoAutoactivation is set.
+func (d *Disk) MayAutoactivate() bool {
+	return d.Filesystem == partitionTable || d.Filesystem == "LVM2_member" || d.Filesystem == "linux_raid_member"
+}
