@@ -49,6 +49,8 @@ type Server struct {
 	hosts    continuedHosts
 	stalls   stallTracker
 
+	departures departures
+
 	addresses atomic.Pointer[map[netip.Addr]*Address] // written under mu
 
 	applyMu sync.Mutex // serializes Apply and Close

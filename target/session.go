@@ -564,6 +564,7 @@ func (s *session) end(why error) {
 	g := &group{done: func() {
 		s.handleNexusLoss()
 		s.retireStats()
+		s.noteDeparture(why)
 		s.srv.forget(s) // listed until now, so that a new login of the nexus waits
 		if s.emitEnded(why) {
 			s.log.Info("session ended", zap.NamedError("cause", why))

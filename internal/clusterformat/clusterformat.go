@@ -69,6 +69,8 @@ const (
 	Withdrawals = 5
 	// ServiceProbes lets a node report whether the addresses of services answer it.
 	ServiceProbes = 5
-	// DiskTests lets a node report that its test writes to the volume directory fail.
+	// DiskTests lets a node report that its test writes to the volume directory fail, or that a mount hides its replicas.
 	DiskTests = 5
+	// Departures lets a node report whether the hosts that have left its targets logged out or fell silent.
+	Departures = 5
 )

@@ -48,6 +48,8 @@ type Use struct {
 	Shared bool
 	// ReadOnly is set if a host, a LUN or a session cannot write to the volume.
 	ReadOnly bool
+	// Silent is set for a session that has ended because its initiator stopped answering.
+	Silent bool
 }
 
 // String describes the use in a sentence about the volume.
@@ -62,6 +64,9 @@ func (u Use) String() string {
 	case UsedByLUN:
 		return "the volume is exported as LUN " + u.Name[len(u.Target)+1:] + " of " + u.Target
 	case UsedBySession:
+		if u.Silent {
+			return u.Name + " has lost its connection to the target " + u.Target + " without logging out"
+		}
 		return u.Name + " is logged in to its target " + u.Target
 	default:
 		return "volume " + u.Name + " reads from one of its snapshots"

@@ -4,9 +4,12 @@ import (
 	"cmp"
 	"maps"
 	"slices"
+	"strings"
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
+	"github.com/blockhouse-san/blockhouse/node/core/lease"
+	"github.com/blockhouse-san/blockhouse/node/ipc"
 )
 
 // LiveSessions returns the iSCSI sessions on the nodes that hold a lease. Only the leader knows them.
@@ -19,8 +22,31 @@ func (p *LeaseInput) LiveSessions() (out []api.Session) {
 	return out
 }
 
+// silentHosts returns the hosts that have no session at a target, and whose last one ended because they stopped
+// answering. Such a host may only have lost its link, and continues with its cache when the link returns.
+func (p *LeaseInput) silentHosts() (out []ipc.Departure) {
+	last := map[string]ipc.Departure{} // by target and initiator
+	for _, l := range p.Leases {
+		all, _ := lease.FeatureReport[[]ipc.Departure](l, ipc.DeparturesFeature)
+		for _, d := range all {
+			if key := d.Target + " " + d.Initiator; d.Time.After(last[key].Time) {
+				last[key] = d
+			}
+		}
+	}
+	for _, s := range p.LiveSessions() {
+		delete(last, s.Target+" "+strings.ToLower(s.Initiator))
+	}
+	for _, key := range slices.Sorted(maps.Keys(last)) {
+		if last[key].Silent {
+			out = append(out, last[key])
+		}
+	}
+	return out
+}
+
 // WithSessions completes the uses that the cluster state records for a volume. It adds one use for
-// each initiator that is logged in to the target of one of the LUNs.
+// each initiator that is logged in to the target of one of the LUNs, or that has fallen silent there.
 func (p *LeaseInput) WithSessions(recorded storage.Uses) storage.Uses {
 	writable := map[string]bool{} // by target
 	for _, u := range recorded {
@@ -37,6 +63,12 @@ func (p *LeaseInput) WithSessions(recorded storage.Uses) storage.Uses {
 			uses = append(uses, u)
 		}
 	}
+	for _, d := range p.silentHosts() {
+		if writes, exported := writable[d.Target]; exported {
+			uses = append(uses, storage.Use{Kind: storage.UsedBySession, Name: d.Initiator, Target: d.Target, ReadOnly: !writes,
+				Silent: true, Next: "reconnect that host and log it out; if it is off or has restarted, repeat the command with --force"})
+		}
+	}
 	slices.SortStableFunc(uses, func(a, b storage.Use) int { return cmp.Compare(a.Kind, b.Kind) })
 	return uses
 }
@@ -44,7 +76,7 @@ func (p *LeaseInput) WithSessions(recorded storage.Uses) storage.Uses {
 // UsedBy returns the API form of the uses of a volume. A tenant sees only its own hosts and clones.
 func UsedBy(p *View, who api.Principal, recorded storage.Uses) (out []api.VolumeUse) {
 	for _, u := range p.WithSessions(recorded) {
-		if who.Sees("") || who.Sees(tenantOf(p.Storage, u)) {
+		if !u.Silent && (who.Sees("") || who.Sees(tenantOf(p.Storage, u))) {
 			out = append(out, api.VolumeUse{Kind: u.Kind.String(), Name: u.Name, Target: u.Target, ReadOnly: u.ReadOnly})
 		}
 	}

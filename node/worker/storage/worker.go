@@ -27,6 +27,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/block"
 	"github.com/blockhouse-san/blockhouse/block/file"
 	"github.com/blockhouse-san/blockhouse/config"
+	"github.com/blockhouse-san/blockhouse/internal/clusterformat"
 	"github.com/blockhouse-san/blockhouse/internal/env"
 	"github.com/blockhouse-san/blockhouse/internal/multihome"
 	"github.com/blockhouse-san/blockhouse/internal/seal"
@@ -396,9 +397,9 @@ func (w *worker) Report(r *ipc.Report) {
 	w.mu.Lock()
 	r.Volumes, r.Sessions = w.mu.vols, []api.Session{}
 	d := ipc.StorageDetail{Applied: w.mu.applied, Events: w.events.seq(), Error: strings.Trim(w.mu.stateErr+"; "+w.mu.err, "; ")}
-	waiting, node := w.mu.waiting, ""
-	if w.mu.want != nil {
-		node = w.mu.want.node
+	waiting, want, node := w.mu.waiting, w.mu.want, ""
+	if want != nil {
+		node = want.node
 	}
 	w.mu.Unlock()
 	for _, n := range w.features {
@@ -411,6 +412,9 @@ func (w *worker) Report(r *ipc.Report) {
 	sessions := w.srv.Sessions()
 	if writers := multipleWriters(sessions); len(writers) > 0 {
 		d.Said.Add(ipc.WritersFeature, writers)
+	}
+	if want != nil && w.reps.format.Load() >= clusterformat.Departures { // after the sessions, so that no host is in neither list
+		d.Said.Add(ipc.DeparturesFeature, departuresOf(want, w.srv.Departures()))
 	}
 	for _, s := range sessions {
 		r.Sessions = append(r.Sessions, w.reps.sessionOf(node, s))
