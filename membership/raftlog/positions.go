@@ -65,7 +65,7 @@ type logPositions struct {
 func positionsPath(dir string) string { return filepath.Join(dir, "voters.json") }
 
 func openLogPositions(c *Config) (*logPositions, error) {
-	m := &logPositions{path: positionsPath(c.Dir), log: c.Log, write: durable.WriteFile, dirty: make(chan struct{}, 1),
+	m := &logPositions{path: positionsPath(c.Dir), log: c.Log, write: durable.WriteFileOrSpare, dirty: make(chan struct{}, 1),
 		known: map[string]Position{}, short: map[string]bool{}}
 	b, err := os.ReadFile(m.path)
 	if err == nil {

@@ -367,7 +367,7 @@ func (d *Daemon) discardMembership() error {
 	if e := os.MkdirAll(aside, 0o700); e != nil {
 		return errors.Join(err, e)
 	}
-	for _, n := range slices.Concat([]string{identity.File}, clusterFiles) {
+	for _, n := range slices.Concat([]string{identity.File, identity.File + durable.SpareSuffix}, clusterFiles) {
 		e := durable.Move(filepath.Join(d.cfg.DataDir, n), filepath.Join(aside, n))
 		if e != nil && !errors.Is(e, os.ErrNotExist) {
 			err = errors.Join(err, e)

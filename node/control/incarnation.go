@@ -28,7 +28,7 @@ func nextIncarnation(dataDir string, now time.Time) (uint64, error) {
 		return 0, err
 	}
 	path := filepath.Join(dataDir, "control.incarnation")
-	if err := durable.WriteFile(path, []byte(strconv.FormatUint(n, 10)+"\n"), 0o600); err != nil {
+	if err := durable.WriteFileOrSpare(path, []byte(strconv.FormatUint(n, 10)+"\n"), 0o600); err != nil {
 		return 0, fmt.Errorf("allocate the incarnation number of the control process: %w", err)
 	}
 	return n, nil

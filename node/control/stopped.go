@@ -18,7 +18,7 @@ func stoppedPath(dataDir string) string { return filepath.Join(dataDir, "stopped
 
 // markStopped records a clean stop. It is the last step of a planned stop.
 func markStopped(dataDir, cluster string) error {
-	if err := durable.WriteFile(stoppedPath(dataDir), []byte(cluster+"\n"), 0o600); err != nil {
+	if err := durable.WriteFileOrSpare(stoppedPath(dataDir), []byte(cluster+"\n"), 0o600); err != nil {
 		return fmt.Errorf("record the clean stop: %w", err)
 	}
 	return nil
@@ -27,6 +27,7 @@ func markStopped(dataDir, cluster string) error {
 // takeStopped reports whether the previous process was stopped cleanly as a node of cluster. It
 // removes the marker file, so it returns true only once.
 func takeStopped(dataDir, cluster string) (bool, error) {
+	_ = durable.KeepSpare(stoppedPath(dataDir)) // without it, a stop on a full disk only fails to leave the marker
 	b, err := os.ReadFile(stoppedPath(dataDir))
 	if errors.Is(err, os.ErrNotExist) {
 		return false, nil

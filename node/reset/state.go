@@ -46,7 +46,7 @@ const neededBy = ".needed-by"
 // isState reports whether a name in data_dir belongs to the state, perhaps as a temporary file.
 func isState(name string) bool {
 	base, rest, _ := strings.Cut(name, ".new")
-	return slices.Contains(stateFiles, base) && strings.Trim(rest, "0123456789") == ""
+	return slices.Contains(stateFiles, strings.TrimSuffix(base, durable.SpareSuffix)) && strings.Trim(rest, "0123456789") == ""
 }
 
 // isAside reports whether a name in data_dir is a directory of state that was moved aside.
@@ -114,7 +114,7 @@ func checkMovable(dataDir string) error {
 // neededBy. A machine that has never been a member has only files that the daemon recreates, and gets no directory.
 func moveStateAside(dataDir string, needs map[string]string) (string, error) {
 	names := entriesOf(dataDir, isState)
-	if !slices.ContainsFunc(names, func(name string) bool { return name != "reserve" && name != "control.incarnation" }) {
+	if !slices.ContainsFunc(names, func(name string) bool { return name != "reserve" && !strings.HasPrefix(name, "control.incarnation") }) {
 		return "", removeAll(dataDir, names)
 	}
 	slices.SortStableFunc(names, func(a, b string) int { return slices.Index(stateFiles, a) - slices.Index(stateFiles, b) })

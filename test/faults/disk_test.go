@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -83,8 +84,54 @@ func TestDisks(t *testing.T) {
 		}
 	})
 
+	f.row(t, "RestartAndFenceOnAFullDisk", f.restartAndFenceOnAFullDisk)
+
 	if testproc.Selected(t, testproc.Soak) { // the row waits for status.StallTimeout
 		f.row(t, "LogStalls", f.logStalls)
+	}
+}
+
+// restartAndFenceOnAFullDisk lets another program take every block that a primary frees, as a flood of logs does.
+func (f *field) restartAndFenceOnAFullDisk(t *testing.T) {
+	n := f.member()
+	f.lun(n)
+	ballast := filepath.Join(n.Dir, "data", "ballast")
+	if err := os.Mkdir(ballast, 0o700); err != nil {
+		t.Fatal(err)
+	}
+	f.broke("disk", func() { _ = os.RemoveAll(ballast) })
+	files := 0
+	flood := func() {
+		files++
+		if err := testproc.Fill(filepath.Join(ballast, fmt.Sprint(files))); err != nil {
+			t.Fatal(err)
+		}
+	}
+	flood()
+	f.Wait("the reserve is released", 60*time.Second, func() (bool, string) {
+		_, err := os.Stat(filepath.Join(n.Dir, "data", "reserve"))
+		return err != nil, "it exists"
+	})
+	flood()
+	n.Stop()
+	flood()
+	n.Start()
+	victim, by := f.others(n)[0], f.others(n)[1]
+	await := func(x *cluster.Node, want api.NodeState) { // f.healthy would miss the vote of n
+		f.Wait(x.Name+" is "+string(want), 60*time.Second, func() (bool, string) {
+			s, err := by.Status()
+			return err == nil && !s.Stale && len(s.Fences) == 0 && slices.ContainsFunc(s.Nodes, func(got api.Node) bool {
+				return got.Name == x.Name && got.State == want
+			}), fmt.Sprint(err, cluster.JSON(s.Fences), cluster.JSON(s.Problems))
+		})
+	}
+	await(n, api.NodeOnline)
+	for range 2 { // the second fence needs the block that the first has freed
+		flood()
+		victim.Kill()
+		await(victim, api.NodeFenced)
+		victim.Start()
+		await(victim, api.NodeOnline)
 	}
 }
 

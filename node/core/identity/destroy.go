@@ -23,7 +23,7 @@ var secretFields = map[string][]string{
 func Destroy(dir string) error {
 	found, err := filepath.Glob(filepath.Join(dir, "pki", "*.key"))
 	errs := []error{err}
-	for _, p := range found {
+	for _, p := range append(found, filepath.Join(dir, File+durable.SpareSuffix)) { // the spare may be an earlier identity file
 		errs = append(errs, durable.Wipe(p))
 	}
 	for name, fields := range secretFields {

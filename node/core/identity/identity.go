@@ -83,7 +83,7 @@ func (id *Identity) Save(dataDir string) error {
 	if err != nil {
 		return fmt.Errorf("save identity: %w", err)
 	}
-	return durable.WriteFile(filepath.Join(dataDir, File), append(b, '\n'), 0o600)
+	return durable.WriteFileOrSpare(filepath.Join(dataDir, File), append(b, '\n'), 0o600)
 }
 
 // Learn updates the peers and this node's second address from the cluster state. It reports whether

@@ -305,7 +305,7 @@ func (s *Fence) arm(ctx context.Context, failed func()) bool {
 	dev, timeout := s.cfg.Watchdog.Device, s.cfg.Watchdog.Timeout.D()
 	for said := ""; ; {
 		// Write the marker first, so that the next process always knows about a running watchdog.
-		err := durable.WriteFile(s.marker(), []byte(s.boot+"\n"), 0o600)
+		err := durable.WriteFileOrSpare(s.marker(), []byte(s.boot+"\n"), 0o600)
 		var g watchdogDevice
 		if err == nil {
 			g, err = s.open(dev, timeout)

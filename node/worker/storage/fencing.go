@@ -291,6 +291,15 @@ func loadPromises(dir string) (map[string]uint64, error) {
 	return out, nil
 }
 
+// reservePromiseSpace allocates the file of promises and its spare, so that a full disk cannot delay a fence.
+func reservePromiseSpace(dir string) error {
+	path := promisesPath(dir)
+	if _, err := os.Lstat(path); errors.Is(err, fs.ErrNotExist) {
+		return durable.WriteFileOrSpare(path, []byte("{}"), 0o600)
+	}
+	return durable.KeepSpare(path)
+}
+
 // promise durably records that the victim is fenced at the given epoch.
 func (w *worker) promise(victim string, epoch uint64) error {
 	w.promiseMu.Lock()
@@ -307,7 +316,7 @@ func (w *worker) promise(victim string, epoch uint64) error {
 		return err
 	}
 	if !mutation.Off(mutation.CutPromiseDurable) {
-		if err := durable.WriteFile(promisesPath(w.cfg.DataDir), b, 0o600); err != nil {
+		if err := durable.WriteFileOrSpare(promisesPath(w.cfg.DataDir), b, 0o600); err != nil {
 			return fmt.Errorf("record the target-level fencing of node %s on disk: %w", victim, err)
 		}
 	}

@@ -79,6 +79,9 @@ func Run(ctx context.Context, cfg config.Config, log *zap.Logger) error {
 	if w.promised, err = loadPromises(cfg.DataDir); err != nil {
 		return err
 	}
+	if err := reservePromiseSpace(cfg.DataDir); err != nil {
+		w.log.Warn("cannot reserve space for the record of fenced nodes", zap.Error(err))
+	}
 	if w.room, err = file.NewRoom(cfg.DataDir); err != nil {
 		return fmt.Errorf("storage worker: %w", err)
 	}
