@@ -148,7 +148,7 @@ func (m *Recovery) commitPromotion(ctx context.Context, c *storage.VolumeForce, 
 // themselves which has the newest data.
 //
 // resumeWithSurvivors returns the current record and a description of the outcome, which is "" if
-// the replicas are still waiting.
+// it has given up no replica and the replicas are still waiting.
 func (m *Recovery) resumeWithSurvivors(ctx context.Context, v *storage.Volume, node string,
 	givenUp []string) (*storage.Volume, string, error) {
 	p := m.catalog.Assess(v).States()
@@ -163,7 +163,8 @@ func (m *Recovery) resumeWithSurvivors(ctx context.Context, v *storage.Volume, n
 	}
 
 	nv, done := *v, "volume "+v.Name+" continues, and no replica had to be discarded"
-	if lost := slices.Concat(p.Dead, p.Unopened); len(lost) > 0 {
+	lost := slices.Concat(p.Dead, p.Unopened)
+	if len(lost) > 0 {
 		var err error
 		nv, err = m.shrinkInSyncSet(ctx, v, m.catalog.Assess(v).WithoutLost(node, lost))
 		if err != nil {
@@ -180,7 +181,8 @@ func (m *Recovery) resumeWithSurvivors(ctx context.Context, v *storage.Volume, n
 	}) {
 		return &nv, done, nil
 	}
-	if len(m.catalog.Assess(&nv).States().Able) > 0 { // a promotion would now be refused
+	// A promotion would set aside replicas that the operator has not given up, or would now be refused.
+	if len(lost) > 0 || len(m.catalog.Assess(&nv).States().Able) > 0 {
 		return &nv, done + "; the replicas are still starting, so check " + advice.Run("volume status %s", v.Name), nil
 	}
 	return &nv, "", nil
