@@ -99,6 +99,18 @@ func StopAdvice(view machines.View, table, node string) string {
 	return ""
 }
 
+// NamesOf returns the sorted names of the managed filesystems of a host.
+func NamesOf(view machines.View, node string) (names []string) {
+	all, _ := stored.In(view) // the leader task logs a setting that cannot be decoded
+	for name, r := range all {
+		if _, isHost := r.Hosts[node]; isHost {
+			names = append(names, name)
+		}
+	}
+	slices.Sort(names)
+	return names
+}
+
 // LogicalVolumesOf returns the logical volumes of the managed filesystems of a host. Its shutdown deactivates them.
 func LogicalVolumesOf(view machines.View, node string) (volumes []sharedlv.Name) {
 	all, _ := stored.In(view) // the leader task logs a setting that cannot be decoded

@@ -17,6 +17,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/core/keyring"
 	"github.com/blockhouse-san/blockhouse/node/core/placement"
 	"github.com/blockhouse-san/blockhouse/node/core/policy"
+	"github.com/blockhouse-san/blockhouse/node/feature/filesystems"
 	"github.com/blockhouse-san/blockhouse/node/recovery"
 )
 
@@ -141,6 +142,8 @@ func (jo *Joins) removeLostNode(ctx context.Context, node string, q api.NodeRepl
 		return out, err
 	}
 	rec, member := jo.Record(node)
+	var mounts []string
+	jo.Cluster().Read(func(v machines.View) { mounts = filesystems.NamesOf(v, node) })
 	if _, err := jo.Apply(ctx, members.Remove{Node: node, KeepReplicas: slices.ContainsFunc(steps, isKept)}); err != nil {
 		return out, err
 	}
@@ -159,7 +162,7 @@ func (jo *Joins) removeLostNode(ctx context.Context, node string, q api.NodeRepl
 		out.Message = "node " + node + " was already removed"
 		return out, nil
 	}
-	out = describeReplacement(rec, steps, methods)
+	out = describeReplacement(rec, steps, methods, mounts)
 	jo.Event("node.replaced", out.Message, map[string]any{"node": node})
 	return out, nil
 }
@@ -222,13 +225,16 @@ func describeVolumes(node string, steps []placement.Detachment) api.NodeReplaced
 	return out
 }
 
-// describeReplacement returns the response to the replacement of the node rec.
-func describeReplacement(rec members.Record, steps []placement.Detachment, hadMethods bool) api.NodeReplaced {
+// describeReplacement returns the response to the replacement of the node rec. mounts lists its managed filesystems.
+func describeReplacement(rec members.Record, steps []placement.Detachment, hadMethods bool, mounts []string) api.NodeReplaced {
 	out := describeVolumes(rec.Name, steps)
 	note := func(text string) { out.Notes = append(out.Notes, text) }
 	if hadMethods {
 		note("the node's fence methods were deleted, because they refer to the old machine; " +
 			"after the join, run " + advice.Run("fence method set %s", rec.Name))
+	}
+	for _, name := range mounts {
+		note("the node is no longer a host of filesystem " + name + "; after the join, run " + advice.Run("fs host add %s %s", name, rec.Name))
 	}
 	note(keyring.RemovedNodeWarning(rec))
 	return out
