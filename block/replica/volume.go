@@ -677,7 +677,7 @@ func (v *Volume) persister() {
 			v.metaWrites.Unlock()
 		}
 		if err != nil {
-			v.log.Error("cannot write the replica's metadata; marking the replica as failed", zap.Error(err))
+			v.log.Error("cannot write the replica's metadata", zap.Error(err))
 		}
 		var released []core.Action
 		v.event(func(now env.Boot) {

@@ -43,6 +43,8 @@ type SetAsideReport struct {
 	Unlisted []string `json:"unlisted,omitempty"`
 	// Unmounted explains why the node does not use its volume directory, or is empty.
 	Unmounted string `json:"unmounted,omitempty"`
+	// Covered is set if the reason is a filesystem that was mounted over replicas in use.
+	Covered bool `json:"covered,omitempty"`
 }
 
 // SetAsideOp is the operation of a SetAsideRequest.

@@ -84,6 +84,7 @@ func (ld *Leader) nodesWithoutLoad() map[string]placement.StorageNode {
 					Online: here && w.State != "down", Starting: here && w.State == "down"}
 				s.Size, s.Domain = leases[r.Name].Room.Volumes.Size, placement.DomainOf(labels[r.Name])
 				_, s.Evacuating = evacuations[r.Name]
+				s.DiskFails = status.DiskFailure(leases[r.Name]) != ""
 				s.LastResort = !drained[r.Name].IsZero() && leases[r.Name].Left > 0 && w.State == "serving" && !stopping[r.Name]
 				nodes[r.Name] = s
 			}

@@ -59,6 +59,7 @@ func NewCluster(p *status.RelocationInput) *Cluster {
 	c.ranking, c.paths, c.pins = rankingOf(c.nodes), NewPaths(&p.NodeInput), sync.OnceValue(p.Storage.Pins)
 	for i := range c.nodes {
 		c.byName[c.nodes[i].Node] = &c.nodes[i]
+		c.failing[c.nodes[i].Node] = status.DiskFailure(p.Leases[c.nodes[i].Node]) != ""
 	}
 	c.volumes = slices.SortedFunc(maps.Values(p.Storage.Volumes),
 		func(a, b *storage.Volume) int { return strings.Compare(a.Name, b.Name) })

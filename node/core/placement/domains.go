@@ -52,9 +52,15 @@ func (r ranking) load(s *StorageNode, extra int64) float64 {
 }
 
 // compare returns a negative number if a is the better node for a replica that needs size bytes,
-// next to replicas in the kept domains. The volume's group comes first, then free space, failure
+// next to replicas in the kept domains. A working disk comes first, then the volume's group, free space, failure
 // domains, the paths of hosts, and load.
 func (r ranking) compare(a, b *StorageNode, kept []Domain, size int64) int {
+	switch {
+	case a.DiskFails && !b.DiskFails:
+		return 1
+	case b.DiskFails && !a.DiskFails:
+		return -1
+	}
 	full := func(s *StorageNode) int {
 		if s.Space != 0 && s.Space < size {
 			return 1

@@ -28,6 +28,8 @@ type StorageNode struct {
 	Size       int64 // size of its filesystem for replicas; 0 if unknown
 	Domain     Domain
 	Evacuating bool // must not get a replica, even on request
+	// DiskFails is set if the node cannot write to its data disk, so every other node is a better place for a replica.
+	DiskFails bool
 	// LastResort is set if the node is drained but serves storage. It takes over a volume only if the volume
 	// would otherwise be down.
 	LastResort bool

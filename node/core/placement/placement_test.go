@@ -42,6 +42,8 @@ func TestChoose(t *testing.T) {
 			[]StorageNode{{Node: "n1", Online: true, Space: 20}, {Node: "n2", Online: true, Space: 30}}, "", 2, "n2 n1", ""},
 		{"primaries spread", []StorageNode{{Node: "n1", Online: true, Primaries: 2}, {Node: "n2", Online: true, Primaries: 1}},
 			"", 2, "n2 n1", ""},
+		{"a failing disk comes last", []StorageNode{{Node: "n1", Online: true, DiskFails: true}, {Node: "n2", Online: true, Bytes: 9}},
+			"", 1, "n2", ""},
 		{"given first", three, "n3", 2, "n3 n1", ""},
 		{"all given, in their order", three, "n3,n1", 2, "n3 n1", ""},
 		{"an offline one only when asked for", []StorageNode{{Node: "n1"}, {Node: "n2", Online: true}}, "n1", 2, "n1 n2", ""},

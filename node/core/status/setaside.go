@@ -28,6 +28,15 @@ func SetAsideReportOf(l lease.Seen) (r ipc.SetAsideReport) {
 // StorageUnmounted reports whether the node with the lease l does not use its volume directory.
 func StorageUnmounted(l lease.Seen) bool { return SetAsideReportOf(l).Unmounted != "" }
 
+// DiskFailure returns why the last test write to the volume directory of the node with the lease l has failed, or "".
+func DiskFailure(l lease.Seen) string {
+	if l.Renewal.Reports[ipc.DiskTestFeature] == nil {
+		return ""
+	}
+	r, _ := lease.FeatureReport[ipc.DiskTestReport](l, ipc.DiskTestFeature)
+	return r.Failure
+}
+
 // NodeWithSetAside returns a member of v that reports a set-aside replica of v, or "".
 func (p *View) NodeWithSetAside(v *storage.Volume) string {
 	for _, node := range v.Config.Members() {
@@ -68,14 +77,17 @@ func SetAsideProblems(p View) (out []api.Problem) {
 			continue
 		}
 		if r.Unmounted != "" {
+			action := "mount the data disk on " + node + ", or correct storage.dir; the node then continues automatically"
+			if r.Covered {
+				action = "unmount that filesystem on " + node + `, and then follow "Add a data disk" in the manual's data-disks.md`
+			}
 			out = append(out, api.Problem{Severity: api.HealthDegraded, Code: api.ProblemNodeStorageUnmounted, Kind: "node",
 				Name: node, What: "node " + node + " does not use its volume directory", Cause: r.Unmounted,
-				Action:  "mount the data disk on " + node + ", or correct storage.dir; the node then continues automatically",
-				Command: advice.Run("node show %s", node)})
+				Action: action, Command: advice.Run("node show %s", node)})
 		}
-		if test, failed := lease.FeatureReport[ipc.DiskTestReport](p.Leases[node], ipc.DiskTestFeature); failed {
+		if why := DiskFailure(p.Leases[node]); why != "" {
 			out = append(out, api.Problem{Severity: api.HealthDegraded, Code: api.ProblemNodeVolumeDiskFailing, Kind: "node",
-				Name: node, What: "the data disk of node " + node + " fails", Cause: "a test write has failed: " + test.Failure,
+				Name: node, What: "the data disk of node " + node + " fails", Cause: "a test write has failed: " + why,
 				Action:  "check the kernel log of " + node + ", and repair or replace the disk; its replicas may be unusable",
 				Command: "clusteradm volume list"})
 		}

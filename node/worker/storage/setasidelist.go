@@ -18,6 +18,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/blockhouse-san/blockhouse/internal/clusterformat"
 	"github.com/blockhouse-san/blockhouse/internal/env"
 	"github.com/blockhouse-san/blockhouse/internal/volume/volumedir"
 	"github.com/blockhouse-san/blockhouse/node/ipc"
@@ -52,8 +53,10 @@ type setAsideStore struct {
 	unlisted atomic.Pointer[[]string]
 	// changing serializes the changes to set-aside replicas.
 	changing sync.Mutex
-	// claiming serializes claimDirectory, and unmounted holds its last refusal.
+	// claiming serializes claimDirectory, and unmounted holds its last refusal. covered is set if cover has refused.
 	claiming  sync.Mutex
+	cover     volumedir.CoverGuard
+	covered   atomic.Bool
 	unmounted atomic.Pointer[string]
 }
 
@@ -83,12 +86,16 @@ func (sa *setAsideStore) list() []ipc.SetAside {
 	})
 }
 
-// claimDirectory returns an error if the disk of the volume directory is not mounted (SAFETY §1.50).
+// claimDirectory returns an error if the disk of the volume directory is not mounted, or hides replicas (SAFETY §1.50).
 func (sa *setAsideStore) claimDirectory() error {
 	sa.claiming.Lock()
 	defer sa.claiming.Unlock()
-	err := volumedir.Dir{Path: sa.cfg.VolumeDir(), DataDir: sa.cfg.DataDir}.Claim()
-	if errors.Is(err, volumedir.ErrUnmounted) {
+	dir := volumedir.Dir{Path: sa.cfg.VolumeDir(), DataDir: sa.cfg.DataDir}
+	err := sa.cover.Check(dir, filepath.Ext(sa.files().storePath("")))
+	if sa.covered.Store(err != nil); err == nil {
+		err = dir.Claim()
+	}
+	if sa.covered.Load() || errors.Is(err, volumedir.ErrUnmounted) {
 		sa.unmounted.Store(new(err.Error()))
 		return err
 	}
@@ -102,6 +109,7 @@ func (sa *setAsideStore) claimDirectory() error {
 // setAsideFeature reports the set-aside replicas and an unmounted volume directory.
 type setAsideFeature struct {
 	*setAsideStore
+	format func() uint32 // format returns the active cluster format.
 	loaded bool
 }
 
@@ -176,7 +184,7 @@ func (sf *setAsideFeature) report(d *ipc.StorageDetail) {
 	all := sf.list()
 	r := ipc.SetAsideReport{Count: len(all), Oldest: all[:min(len(all), maxReportedSetAside)]}
 	if why := sf.unmounted.Load(); why != nil {
-		r.Unmounted = *why
+		r.Unmounted, r.Covered = *why, sf.covered.Load() && sf.format() >= clusterformat.DiskTests
 	}
 	if ids := sf.unlisted.Load(); ids != nil {
 		r.Unlisted = (*ids)[:min(len(*ids), maxReportedUnlisted)]

@@ -69,3 +69,11 @@ func (f *diskTestFeature) report(d *ipc.StorageDetail) {
 func (*diskTestFeature) configure(*desired, []netip.AddrPort, *target.Config) {}
 func (*diskTestFeature) act(context.Context, *desired, string, error) bool    { return false }
 func (*diskTestFeature) end()                                                 {}
+
+// testVolumeDir makes a test write, unless the node must not use its volume directory. That has a report of its own.
+func (w *worker) testVolumeDir() error {
+	if w.aside.claimDirectory() != nil {
+		return volumedir.ErrUnmounted
+	}
+	return volumedir.Dir{Path: w.cfg.VolumeDir(), DataDir: w.cfg.DataDir}.TestWrite()
+}

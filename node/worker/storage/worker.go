@@ -64,10 +64,9 @@ func Run(ctx context.Context, cfg config.Config, log *zap.Logger) error {
 	w.network = peernet.NewNetwork(&cfg, w.reps.members, w.reps.format.Load, w.log)
 	defer w.network.Close()
 	w.connect()
-	aside := &setAsideFeature{setAsideStore: &w.aside}
+	aside := &setAsideFeature{setAsideStore: &w.aside, format: w.reps.format.Load}
 	aside.load()
-	diskTest := &diskTestFeature{clock: clock, format: w.reps.format.Load,
-		write: volumedir.Dir{Path: cfg.VolumeDir(), DataDir: cfg.DataDir}.TestWrite}
+	diskTest := &diskTestFeature{clock: clock, format: w.reps.format.Load, write: w.testVolumeDir}
 	if cfg.Roles.Storage {
 		go diskTest.run(ctx)
 	}
