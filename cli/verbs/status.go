@@ -297,6 +297,8 @@ func (a *app) quorumLine(st api.Status) string {
 		return s
 	}
 	switch {
+	case len(q.Online) < q.Needed:
+		s += "; the leader has a majority only with voters that are not online"
 	case q.Survives == 0:
 		s += "; losing one more voter stops the cluster"
 	case q.Survives > 0:

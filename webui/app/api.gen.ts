@@ -2732,6 +2732,7 @@ export type ProblemCode =
   | "volume.unrecorded"
   | "node.storage-unmounted"
   | "node.volume-disk-failing"
+  | "volume.unflushed-writes-lost"
   | "cluster.recovery-unconfirmed"
   | "cluster.recovery-incomplete"
   | "volume.snapshot-lost"

@@ -278,14 +278,14 @@ func redundancyAdvice(p View, v *api.Volume) (code api.ProblemCode, action, comm
 		}
 		if p.replicaError(r.Node, v.UUID) != "" {
 			return api.ProblemVolumeReplicaFailed,
-				"repair or remount the disk on " + r.Node + "; if its data is lost, stop clusterd there, mount a new " +
-					"disk, start clusterd, and then replace the replica", replace
+				"repair or remount the disk on " + r.Node + "; if its data is lost, drain the node, restart it with a new " +
+					"disk, undrain it, and then replace the replica", replace
 		}
 		if report := p.reportOf(r.Node, v.UUID); report != nil && report.Replica != nil && stalled(report.Replica) {
 			return api.ProblemVolumeReplicaFailed, "check the disk and the kernel log on " + r.Node +
 				"; the replica resyncs when the disk responds again", show
 		}
-		if l := p.Leases[r.Node]; l.Left > 0 && len(diskSpaceProblems(l.Room, r.Node)) > 0 {
+		if l := p.Leases[r.Node]; l.Left > 0 && volumesLackSpace(l.Room) {
 			return api.ProblemVolumeReplicaFailed,
 				"free up space on " + r.Node + " so that its replica can resync, or move the replica to another node", replace
 		}

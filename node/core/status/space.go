@@ -28,8 +28,22 @@ func fullDisk(r lease.DiskSpace) string {
 	if d.Size == 0 || d.Free >= file.Kept(d.Size)*5/4 {
 		return ""
 	}
-	return fmt.Sprintf("%s has %s free of %s; the remaining space is reserved for the Raft log, "+
-		"so volumes on this filesystem cannot allocate new blocks", d.Path, Bytes(d.Free), Bytes(d.Size))
+	text := fmt.Sprintf("%s has %s free of %s; the remaining space is reserved for the Raft log", d.Path, Bytes(d.Free), Bytes(d.Size))
+	if hasDataDisk(r) {
+		return text
+	}
+	return text + ", so volumes on this filesystem cannot allocate new blocks"
+}
+
+// hasDataDisk reports whether the volumes are known to be on another filesystem than data_dir.
+func hasDataDisk(r lease.DiskSpace) bool { return r.Volumes.Size > 0 && r.Volumes.Size != r.Data.Size }
+
+// volumesLackSpace reports whether the filesystem that holds the replicas is full.
+func volumesLackSpace(r lease.DiskSpace) bool {
+	if hasDataDisk(r) {
+		return r.Volumes.Free < file.Kept(r.Volumes.Size)/16
+	}
+	return fullDisk(r) != ""
 }
 
 // spaces returns a node's disk space as status shows it. An unknown value is nil.
@@ -48,12 +62,14 @@ func spaces(r lease.DiskSpace) (volumes, data *api.Space) {
 // diskSpaceProblems reports a node whose disks are full.
 func diskSpaceProblems(r lease.DiskSpace, node string) (out problems) {
 	if why := fullDisk(r); why != "" {
-		out.add(api.ProblemNodeDataDirFull, node, api.Problem{Severity: api.HealthDegraded,
-			What:    "data_dir on node " + node + " is full",
-			Cause:   why,
+		x := api.Problem{Severity: api.HealthDegraded, What: "data_dir on node " + node + " is full", Cause: why,
 			Action:  "grow the filesystem, or free up space on " + node + " by deleting unused volumes or files",
-			Command: "clusteradm volume list"})
-	} else if v := r.Volumes; v.Size > 0 && v.Free < file.Kept(v.Size)/16 && v.Size != r.Data.Size {
+			Command: "clusteradm volume list"}
+		if hasDataDisk(r) {
+			x.Action, x.Command = "grow that filesystem, or delete other files from it, such as logs", "clusteradm node capacity"
+		}
+		out.add(api.ProblemNodeDataDirFull, node, x)
+	} else if v := r.Volumes; volumesLackSpace(r) {
 		out.add(api.ProblemNodeVolumeDiskFull, node, api.Problem{Severity: api.HealthDegraded,
 			What:  "the filesystem for volumes on node " + node + " is full",
 			Cause: fmt.Sprintf("%s has %s free of %s; writes that need more space fail", v.Path, Bytes(v.Free), Bytes(v.Size)),

@@ -256,6 +256,7 @@ func volumeProblems(p View, s *api.Status) (out problems) {
 		is += " is "
 		out.addHostFaults(&p, rec, is)
 		out.addReserve(&v)
+		out.addWriteLoss(rec, len(v.LUNs) > 0)
 		if d := DifferenceOf(p.VerificationInput(), rec); d.Bytes > 0 {
 			out.add(api.ProblemVolumeReplicasDiffer, v.Name, api.Problem{Severity: api.HealthDegraded,
 				What: is + "inconsistent across replicas",
