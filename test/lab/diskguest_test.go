@@ -48,7 +48,7 @@ for v in whole parted; do lvcreate -an -Zn -n root -L 8M $v; done
 	expect("after vgchange -ay", "parted")
 	n1.MustRun("vgchange -an\n" + detach)
 
-	n1.MustRun("clusteradm service add guest --volume whole --volume parted --timeout 5m")
+	n1.MustRun("clusteradm service add guest --volume parted --timeout 5m")
 	expect("in a service", "")
 	n1.MustRun(`clusteradm service stop guest --timeout 5m
 if ls /run/udev/rules.d | grep blockhouse || grep '^/' /etc/multipath/wwids; then exit 1; fi`)
