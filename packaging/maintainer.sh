@@ -78,7 +78,11 @@ restart_control() {
 		! systemctl show --property=ActiveState clusterd.service | grep -qE '=(inactive|failed)'; then
 		# systemd would pass the restart on to a mount with x-systemd.requires, and stop its applications.
 		policy_allows restart && systemctl --job-mode=ignore-requirements try-restart clusterd.service >/dev/null || true
-		control start clusterd-lvm.service # that job mode also ignores the units that clusterd wants
+		# That job mode also ignores the units that clusterd wants, and deb-systemd-invoke starts no static unit.
+		policy_allows start && systemctl start clusterd-lvm.service >/dev/null || true
+		echo "blockhouse: a mount requires clusterd.service, so a restart of clusterd or a downgrade would unmount it" >&2
+		echo "next: in /etc/fstab, change x-systemd.requires=clusterd.service to x-systemd.after=clusterd.service," \
+			"and run: systemctl daemon-reload" >&2
 	else
 		control restart clusterd.service
 	fi
@@ -236,6 +240,11 @@ deb:postinstall:configure:* | rpm:postinstall:*)
 	enable_unit upgrade
 	reload_systemd
 	restart_control
+	;;
+deb:preremove:upgrade:0.4.0)
+	# No script of this package runs after dpkg has deleted the file.
+	echo "blockhouse: release 0.4.0 has no /usr/sbin/mount.gfs2, so GFS2 would be mounted without the cluster's checks" >&2
+	echo "next: on a host that mounts GFS2 from /etc/fstab, run after the downgrade: clusteradm compat install /sbin" >&2
 	;;
 deb:preremove:remove:* | rpm:preremove:0:)
 	# The services move away first, and the node stops before its binary is removed.

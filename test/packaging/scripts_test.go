@@ -67,8 +67,12 @@ func TestScripts(t *testing.T) {
 			r := newRoot(t, recorder)
 			r.run(m.install, older)
 			r.write("required-by", "RequiredBy=srv-data.mount\n")
-			start := map[string]string{"deb": "deb-systemd-invoke", "rpm": "systemctl"}[m.format] + " start clusterd-lvm.service\n"
-			r.run(m.install, newer).expectChanges(t, "systemctl --job-mode=ignore-requirements try-restart clusterd.service\n"+start)
+			upgrade := r.run(m.install, newer)
+			upgrade.expectChanges(t, "systemctl --job-mode=ignore-requirements try-restart clusterd.service\n"+
+				"systemctl start clusterd-lvm.service\n")
+			if !strings.Contains(upgrade.output, "x-systemd.after") {
+				t.Errorf("the upgrade does not name the edit of fstab:\n%s", upgrade.output)
+			}
 		})
 		released := buildPackageOf(t, source, m.format, newest.Version, recorder) // an upgrade also runs the old package's scripts
 		t.Run(m.format+"/from the newest release", func(t *testing.T) {
