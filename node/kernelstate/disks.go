@@ -85,11 +85,12 @@ func disksOf(root, dev string) (Disks, error) {
 	if err != nil {
 		return Disks{}, fmt.Errorf("find the block device %s: %w", dev, err)
 	}
-	return disksBelow(dir)
+	return disksBelow(dir, "")
 }
 
-// disksBelow returns the disks underneath the device with the given sysfs directory.
-func disksBelow(dir string) (d Disks, err error) {
+// disksBelow returns the disks underneath the device with the given sysfs directory. mapNAA is the NAA
+// identifier in the WWID of the multipath map to which the device belongs as a path, or "".
+func disksBelow(dir, mapNAA string) (d Disks, err error) {
 	if _, err := os.Stat(filepath.Join(dir, "partition")); err == nil {
 		dir = filepath.Dir(dir)
 	}
@@ -102,7 +103,7 @@ func disksBelow(dir string) (d Disks, err error) {
 		if err != nil {
 			return d, err
 		}
-		on, err := disksBelow(at)
+		on, err := disksBelow(at, naaOfMap(dir))
 		if err != nil {
 			return d, err
 		}
@@ -111,21 +112,30 @@ func disksBelow(dir string) (d Disks, err error) {
 	if len(parts) > 0 {
 		return d, nil
 	}
-	if naa := lunNAA(dir); naa != "" {
+	if naa := lunNAA(dir, mapNAA); naa != "" {
 		return Disks{LUNs: []string{naa}, Others: !hasKnownInitiator(dir)}, nil
 	}
 	return Disks{Others: true}, nil
 }
 
+// naaOfMap returns the NAA identifier in the WWID of a multipath map, or "" for any other device.
+func naaOfMap(dir string) string {
+	uuid, _ := os.ReadFile(filepath.Join(dir, "dm/uuid")) // only device-mapper devices have the file
+	if naa, ok := strings.CutPrefix(strings.TrimSpace(string(uuid)), "mpath-3"); ok {
+		return naa
+	}
+	return ""
+}
+
 // lunNAA returns the NAA identifier of a disk that a Blockhouse cluster serves, or "" for any other
-// disk.
-func lunNAA(dir string) string {
+// disk. After an interrupted scan the kernel lacks the identifier of a path, but udev has read it for the map.
+func lunNAA(dir, mapNAA string) string {
 	if !isBlockhouse(filepath.Join(dir, "device/vendor")) {
 		return ""
 	}
 	page, err := os.ReadFile(filepath.Join(dir, "device/vpd_pg83"))
 	if err != nil {
-		return ""
+		return mapNAA
 	}
 	ids, _ := scsi.ParseDeviceID(page) // use whatever could be parsed
 	for _, x := range ids {

@@ -39,6 +39,8 @@ func TestUnderlyingDisks(t *testing.T) {
 		"sys/devices/session1/sda/sda1/partition":                   "1\n",
 		"sys/devices/session1/iscsi_session/session1/targetname":    "iqn.t\n",
 		"sys/devices/session1/iscsi_session/session1/initiatorname": "iqn.i\n",
+		// The scan of this path was interrupted.
+		"sys/devices/session1/sde/device/vendor": "BLKHOUSE\n", "sys/devices/dm-3/dm/uuid": "mpath-3" + hex.EncodeToString(naa[:]) + "\n",
 		// A hypervisor passes this LUN through.
 		"sys/devices/sdd/device/vendor": "BLKHOUSE\n", "sys/devices/sdd/device/vpd_pg83": string(page),
 		"sys/devices/sdb/device/vendor": "ATA     \n", "sys/devices/sdb/device/vpd_pg83": string(page),
@@ -54,11 +56,12 @@ func TestUnderlyingDisks(t *testing.T) {
 		"sys/devices/sda":              "sys/devices/session1/sda",
 		"sys/devices/dm-0/slaves/sda1": "sys/devices/sda/sda1", "sys/devices/dm-0/slaves/sda": "sys/devices/sda",
 		"sys/devices/dm-1/slaves/dm-0": "sys/devices/dm-0", "sys/devices/dm-1/slaves/sdb": "sys/devices/sdb",
+		"sys/devices/dm-3/slaves/sde": "sys/devices/session1/sde",
 	})
 	ours := Disks{LUNs: []string{hex.EncodeToString(naa[:])}}
 	other, both := Disks{Others: true}, Disks{LUNs: ours.LUNs, Others: true}
 	for name, want := range map[string]Disks{"sda": ours, "sda/sda1": ours, "dm-0": ours, "sdb": other, "sdb/sdb1": other,
-		"sdc": other, "sdd": both, "vda": other, "loop0": other, "dm-1": both, "dm-2": other} {
+		"sdc": other, "sdd": both, "vda": other, "loop0": other, "dm-1": both, "dm-2": other, "dm-3": ours} {
 		number := "8:" + strings.ReplaceAll(name, "/", "")
 		link(t, root, map[string]string{"sys/dev/block/" + number: "sys/devices/" + name})
 		if got, err := disksOf(root, number); err != nil || !reflect.DeepEqual(got, want) {
