@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 
 	"github.com/blockhouse-san/blockhouse/internal/files/durable"
 )
@@ -49,8 +50,8 @@ func allowAutoactivation(ctx context.Context, wwid string) error {
 	return remove(path)
 }
 
-// MayAutoactivate reports whether the disk may contain a volume group or a RAID array, which udev activates
-// unless Wish.NoAutoactivation is set.
+// MayAutoactivate reports whether the disk may contain a volume group or a RAID array, and this host
+// does not prevent its activation.
 func (d *Disk) MayAutoactivate() bool {
-	return d.Filesystem == partitionTable || d.Filesystem == "LVM2_member" || d.Filesystem == "linux_raid_member"
+	return !d.noAutoactivation && slices.Contains([]string{partitionTable, "LVM2_member", "linux_raid_member"}, d.Filesystem)
 }

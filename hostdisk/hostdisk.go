@@ -96,6 +96,8 @@ type Disk struct {
 	Service    string `json:"service,omitempty" yaml:"service,omitempty"` // the HA service that the volume belongs to
 	// ReadOnly is set if the disk is write-protected for this host.
 	ReadOnly bool `json:"read_only,omitempty" yaml:"read_only,omitempty"`
+
+	noAutoactivation bool
 }
 
 // Path is an iSCSI path to the disk through a node that has a replica.
@@ -463,7 +465,7 @@ func (h *Host) attach(ctx context.Context, c Cluster, w, before *Wish, was *runt
 		return d, g, err
 	}
 
-	d = Disk{Volume: g.Volume, Size: g.Size, Service: g.Service, ReadOnly: g.ReadOnly}
+	d = Disk{Volume: g.Volume, Size: g.Size, Service: g.Service, ReadOnly: g.ReadOnly, noAutoactivation: w.NoAutoactivation}
 	if err := h.prepare(ctx, w.Volume, &g, &now); err != nil {
 		return d, g, err
 	}

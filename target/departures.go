@@ -16,7 +16,7 @@ type Departure struct {
 	Target    string
 	Initiator string // in lowercase
 	Time      time.Time
-	// Silent is set if the initiator stopped answering, so it may still have a disk mounted. Otherwise it has
+	// Silent is set if the initiator stopped responding, so it may still have a disk mounted. Otherwise it has
 	// logged out or has closed its connection.
 	Silent bool
 }

@@ -71,6 +71,6 @@ const (
 	ServiceProbes = 5
 	// DiskTests lets a node report that its test writes to the volume directory fail, or that a mount hides its replicas.
 	DiskTests = 5
-	// Departures lets a node report whether the hosts that have left its targets logged out or fell silent.
+	// Departures lets a node report whether the hosts that have left its targets logged out or stopped responding.
 	Departures = 5
 )

@@ -164,6 +164,7 @@ func Run(ctx context.Context, cfg config.Config, cfgPath string, log *zap.Logger
 		if d.wasStopped, err = takeStopped(cfg.DataDir, id.UUID); err != nil {
 			return err
 		}
+		keepSpares(cfg.DataDir)
 		quorum.CheckPeers(d.cfg, id, d.standing, d.clock, d.log)
 		if err := d.open(id); err != nil {
 			return err

@@ -13,7 +13,9 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/block/file"
+	"github.com/blockhouse-san/blockhouse/internal/files/durable"
 	"github.com/blockhouse-san/blockhouse/membership/raftlog"
+	"github.com/blockhouse-san/blockhouse/node/core/identity"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
 )
 
@@ -84,6 +86,13 @@ func makeReserve(path string, size int64) error {
 		return nil
 	}
 	return fmt.Errorf("reserve space in data_dir: %w", err)
+}
+
+// keepSpares prepares the files that a restart on a full disk must write, and that may not have been written by this version.
+func keepSpares(dataDir string) {
+	for _, path := range []string{filepath.Join(dataDir, identity.File), stoppedPath(dataDir)} {
+		_ = durable.KeepSpare(path) // status reports a full or failing disk
+	}
 }
 
 // allocateRaftLog allocates the sparse file of the Raft log, and space for its growth. Unlike the

@@ -27,7 +27,6 @@ func markStopped(dataDir, cluster string) error {
 // takeStopped reports whether the previous process was stopped cleanly as a node of cluster. It
 // removes the marker file, so it returns true only once.
 func takeStopped(dataDir, cluster string) (bool, error) {
-	_ = durable.KeepSpare(stoppedPath(dataDir)) // without it, a stop on a full disk only fails to leave the marker
 	b, err := os.ReadFile(stoppedPath(dataDir))
 	if errors.Is(err, os.ErrNotExist) {
 		return false, nil
@@ -35,7 +34,7 @@ func takeStopped(dataDir, cluster string) (bool, error) {
 	if err != nil {
 		return false, fmt.Errorf("read the clean-stop marker file: %w", err)
 	}
-	if err := os.Remove(stoppedPath(dataDir)); err != nil {
+	if err := durable.RemoveKeepingSpare(stoppedPath(dataDir)); err != nil {
 		return false, fmt.Errorf("remove the clean-stop marker file: %w", err)
 	}
 	return strings.TrimSpace(string(b)) == cluster, nil

@@ -10,6 +10,6 @@ type Departure struct {
 	Target    string    `json:"target"`
 	Initiator string    `json:"initiator"` // in lowercase
 	Time      time.Time `json:"time"`
-	// Silent is set if the initiator stopped answering, instead of logging out or closing its connection.
+	// Silent is set if the initiator stopped responding, instead of logging out or closing its connection.
 	Silent bool `json:"silent,omitempty"`
 }

@@ -51,8 +51,31 @@ func writeThroughSpare(path string, b []byte, perm os.FileMode) error {
 	if errors.Is(err, unix.ENOENT) {
 		err = os.Rename(spare, path)
 	}
-	if err != nil {
-		return err
+	if err == nil {
+		err = SyncDir(filepath.Dir(path))
 	}
-	return SyncDir(filepath.Dir(path))
+	if err == nil {
+		clearSpare(spare)
+	}
+	return err
+}
+
+// clearSpare overwrites the former content of a file with zeros, because it may have keys.
+func clearSpare(spare string) {
+	f, err := os.OpenFile(spare, os.O_WRONLY, 0)
+	if err != nil {
+		return
+	}
+	defer f.Close()
+	if info, err := f.Stat(); err == nil {
+		_, _ = f.Write(make([]byte, info.Size())) // the new content is durable in any case
+	}
+}
+
+// RemoveKeepingSpare is like os.Remove, but turns the file into its spare if a write has used the spare up.
+func RemoveKeepingSpare(path string) error {
+	if unix.Renameat2(unix.AT_FDCWD, path, unix.AT_FDCWD, path+SpareSuffix, unix.RENAME_NOREPLACE) == nil {
+		return nil
+	}
+	return os.Remove(path)
 }

@@ -1,6 +1,7 @@
 package durable_test
 
 import (
+	"bytes"
 	"errors"
 	"os"
 	"path/filepath"
@@ -31,8 +32,12 @@ func TestASpareServesOnAFullFilesystem(t *testing.T) {
 			t.Errorf("wrote %q, and read %q: %v", c.text, got, err)
 		}
 	}
-	if err := testproc.Fill(filepath.Join(dir, "last")); err != nil {
+	if err := errors.Join(durable.RemoveKeepingSpare(absent), testproc.Fill(filepath.Join(dir, "last")),
+		durable.WriteFileOrSpare(absent, []byte("again"), 0o600)); err != nil {
 		t.Fatal(err)
+	}
+	if old, err := os.ReadFile(path + durable.SpareSuffix); err != nil || len(bytes.Trim(old, "\x00")) > 0 {
+		t.Errorf("the spare has %q: %v", old, err)
 	}
 	err := durable.WriteFileOrSpare(path, make([]byte, 1<<20), 0o600)
 	if got, _ := os.ReadFile(path); !errors.Is(err, syscall.ENOSPC) || string(got) != "third" {

@@ -154,6 +154,9 @@ func (us Uses) objections(op Operation, v verdict) (out []Objection) {
 			}
 			fill := strings.NewReplacer("USER", u.Name, "USE", u.String()).Replace
 			next := strings.ReplaceAll(rule.next, "USER", advice.Quote(u.Name))
+			if u.Silent { // such a host cannot be logged out
+				next = ""
+			}
 			out = append(out, Objection{Why: fill(cmp.Or(rule.why, "USE")), Next: cmp.Or(next, u.Next)})
 		}
 		if out != nil {

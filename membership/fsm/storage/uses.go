@@ -48,7 +48,7 @@ type Use struct {
 	Shared bool
 	// ReadOnly is set if a host, a LUN or a session cannot write to the volume.
 	ReadOnly bool
-	// Silent is set for a session that has ended because its initiator stopped answering.
+	// Silent is set for a session that has ended because its initiator stopped responding.
 	Silent bool
 }
 

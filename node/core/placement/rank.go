@@ -179,7 +179,7 @@ func (p *Paths) rank(v *storage.Volume, nodes []StorageNode) (out []Candidate) {
 			continue
 		}
 		c := p.Consider(v, s.Node)
-		c.LastResort, c.primaries = !s.Online, c.primaries+s.Primaries
+		c.LastResort, c.primaries, c.suspect = !s.Online, c.primaries+s.Primaries, c.suspect || s.DiskFails
 		out = append(out, c)
 	}
 	slices.SortFunc(out, func(a, b Candidate) int { return a.compare(&b) })

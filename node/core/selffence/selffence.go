@@ -551,7 +551,7 @@ func (s *Fence) Disarm(workers error) {
 		s.log.Error("cannot disarm the watchdog; it will reset this node", zap.Error(err))
 		return
 	}
-	if err := os.Remove(s.marker()); err != nil {
+	if err := durable.RemoveKeepingSpare(s.marker()); err != nil {
 		s.log.Warn("cannot remove the watchdog marker file", zap.Error(err))
 	}
 	s.log.Info("watchdog disarmed")

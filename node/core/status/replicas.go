@@ -265,6 +265,9 @@ func redundancyAdvice(p View, v *api.Volume) (code api.ProblemCode, action, comm
 			continue
 		}
 		replace := advice.Run("volume replica replace %s %s", v.Name, r.Node)
+		if SetAsideReportOf(p.Leases[r.Node]).Covered {
+			return api.ProblemVolumeReplicaFailed, uncoverAdvice(r.Node), advice.Run("node show %s", r.Node)
+		}
 		if StorageUnmounted(p.Leases[r.Node]) {
 			return api.ProblemVolumeReplicaFailed, "mount the data disk on " + r.Node, advice.Run("node show %s", r.Node)
 		}
@@ -278,7 +281,7 @@ func redundancyAdvice(p View, v *api.Volume) (code api.ProblemCode, action, comm
 		}
 		if p.replicaError(r.Node, v.UUID) != "" {
 			return api.ProblemVolumeReplicaFailed,
-				"repair or remount the disk on " + r.Node + "; if its data is lost, drain the node, restart it with a new " +
+				"repair or remount the disk on " + r.Node + "; if the data is lost, drain " + r.Node + ", restart it with a new " +
 					"disk, undrain it, and then replace the replica", replace
 		}
 		if report := p.reportOf(r.Node, v.UUID); report != nil && report.Replica != nil && stalled(report.Replica) {

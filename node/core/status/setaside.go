@@ -79,7 +79,7 @@ func SetAsideProblems(p View) (out []api.Problem) {
 		if r.Unmounted != "" {
 			action := "mount the data disk on " + node + ", or correct storage.dir; the node then continues automatically"
 			if r.Covered {
-				action = "unmount that filesystem on " + node + `, and then follow "Add a data disk" in the manual's data-disks.md`
+				action = uncoverAdvice(node)
 			}
 			out = append(out, api.Problem{Severity: api.HealthDegraded, Code: api.ProblemNodeStorageUnmounted, Kind: "node",
 				Name: node, What: "node " + node + " does not use its volume directory", Cause: r.Unmounted,
@@ -87,7 +87,7 @@ func SetAsideProblems(p View) (out []api.Problem) {
 		}
 		if why := DiskFailure(p.Leases[node]); why != "" {
 			out = append(out, api.Problem{Severity: api.HealthDegraded, Code: api.ProblemNodeVolumeDiskFailing, Kind: "node",
-				Name: node, What: "the data disk of node " + node + " fails", Cause: "a test write has failed: " + why,
+				Name: node, What: "the data disk of node " + node + " is failing", Cause: "a test write has failed: " + why,
 				Action:  "check the kernel log of " + node + ", and repair or replace the disk; its replicas may be unusable",
 				Command: "clusteradm volume list"})
 		}
@@ -104,6 +104,12 @@ func SetAsideProblems(p View) (out []api.Problem) {
 		}
 	}
 	return out
+}
+
+// uncoverAdvice returns the remedy for a filesystem that hides the replicas of a node.
+func uncoverAdvice(node string) string {
+	return "drain " + node + ", stop its clusterd, and unmount the filesystem that hides its replicas before you start it again; " +
+		`then follow "Add a data disk" in the manual's data-disks.md`
 }
 
 func setAsideProblem(node string, s *ipc.SetAside) api.Problem {

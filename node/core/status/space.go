@@ -69,7 +69,9 @@ func diskSpaceProblems(r lease.DiskSpace, node string) (out problems) {
 			x.Action, x.Command = "grow that filesystem, or delete other files from it, such as logs", "clusteradm node capacity"
 		}
 		out.add(api.ProblemNodeDataDirFull, node, x)
-	} else if v := r.Volumes; volumesLackSpace(r) {
+	}
+	if hasDataDisk(r) && volumesLackSpace(r) {
+		v := r.Volumes
 		out.add(api.ProblemNodeVolumeDiskFull, node, api.Problem{Severity: api.HealthDegraded,
 			What:  "the filesystem for volumes on node " + node + " is full",
 			Cause: fmt.Sprintf("%s has %s free of %s; writes that need more space fail", v.Path, Bytes(v.Free), Bytes(v.Size)),

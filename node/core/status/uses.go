@@ -4,9 +4,11 @@ import (
 	"cmp"
 	"maps"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/text/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/lease"
 	"github.com/blockhouse-san/blockhouse/node/ipc"
@@ -23,7 +25,7 @@ func (p *LeaseInput) LiveSessions() (out []api.Session) {
 }
 
 // silentHosts returns the hosts that have no session at a target, and whose last one ended because they stopped
-// answering. Such a host may only have lost its link, and continues with its cache when the link returns.
+// responding. Such a host may only have lost its link, and continues with its cache when the link returns.
 func (p *LeaseInput) silentHosts() (out []ipc.Departure) {
 	last := map[string]ipc.Departure{} // by target and initiator
 	for _, l := range p.Leases {
@@ -46,8 +48,8 @@ func (p *LeaseInput) silentHosts() (out []ipc.Departure) {
 }
 
 // WithSessions completes the uses that the cluster state records for a volume. It adds one use for
-// each initiator that is logged in to the target of one of the LUNs, or that has fallen silent there.
-func (p *LeaseInput) WithSessions(recorded storage.Uses) storage.Uses {
+// each initiator that is logged in to the target of one of the LUNs, or that has stopped responding there.
+func (p *NodeInput) WithSessions(recorded storage.Uses) storage.Uses {
 	writable := map[string]bool{} // by target
 	for _, u := range recorded {
 		if u.Kind == storage.UsedByLUN {
@@ -64,13 +66,23 @@ func (p *LeaseInput) WithSessions(recorded storage.Uses) storage.Uses {
 		}
 	}
 	for _, d := range p.silentHosts() {
-		if writes, exported := writable[d.Target]; exported {
-			uses = append(uses, storage.Use{Kind: storage.UsedBySession, Name: d.Initiator, Target: d.Target, ReadOnly: !writes,
-				Silent: true, Next: "reconnect that host and log it out; if it is off or has restarted, repeat the command with --force"})
+		if hasUsedLUN(p.Storage.Paths[d.Target][d.Initiator], recorded) {
+			uses = append(uses, storage.Use{Kind: storage.UsedBySession, Name: d.Initiator, Target: d.Target, ReadOnly: !writable[d.Target],
+				Silent: true, Next: "reconnect that host and log it out; if it is off or has restarted, run " +
+					advice.Run("session forget %s", d.Initiator)})
 		}
 	}
 	slices.SortStableFunc(uses, func(a, b storage.Use) int { return cmp.Compare(a.Kind, b.Kind) })
 	return uses
+}
+
+// hasUsedLUN reports whether the record of a host, which may be nil, has one of the LUNs among the uses.
+func hasUsedLUN(host *storage.HostPaths, uses storage.Uses) bool {
+	return host != nil && slices.ContainsFunc(host.LUNs, func(lun int) bool {
+		return slices.ContainsFunc(uses, func(u storage.Use) bool {
+			return u.Kind == storage.UsedByLUN && u.Name == host.Target+"/"+strconv.Itoa(lun)
+		})
+	})
 }
 
 // UsedBy returns the API form of the uses of a volume. A tenant sees only its own hosts and clones.

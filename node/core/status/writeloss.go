@@ -5,13 +5,13 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 )
 
-// addWriteLoss explains the error that hosts get after all replicas of a volume have lost power (SAFETY §1.53).
+// addWriteLoss explains the error that hosts get after the replicas of a volume have lost their caches (SAFETY §1.53).
 func (out *problems) addWriteLoss(v *storage.Volume, exported bool) {
 	if v.WriteLoss == nil || !exported {
 		return
 	}
 	out.add(api.ProblemVolumeUnflushedWritesLost, v.Name, api.Problem{Severity: api.HealthOK,
 		What:   "volume " + v.Name + " may have lost writes that no host had flushed",
-		Cause:  "all of its in-sync replicas lost power, so a host that kept running gets an I/O error for its next flush",
+		Cause:  "its in-sync replicas lost power or failed a flush, so a host that kept running gets an I/O error for its next flush",
 		Action: "unmount and mount the filesystem on each host that kept running", Command: "clusteradm session list"})
 }

@@ -148,7 +148,7 @@ func (m *Recovery) commitPromotion(ctx context.Context, c *storage.VolumeForce, 
 // themselves which has the newest data.
 //
 // resumeWithSurvivors returns the current record and a description of the outcome, which is "" if
-// it has given up no replica and the replicas are still waiting.
+// the replicas are still waiting and the caller may force a promotion.
 func (m *Recovery) resumeWithSurvivors(ctx context.Context, v *storage.Volume, node string,
 	givenUp []string) (*storage.Volume, string, error) {
 	p := m.catalog.Assess(v).States()
@@ -182,7 +182,8 @@ func (m *Recovery) resumeWithSurvivors(ctx context.Context, v *storage.Volume, n
 		return &nv, done, nil
 	}
 	// A promotion would set aside replicas that the operator has not given up, or would now be refused.
-	if len(lost) > 0 || len(m.catalog.Assess(&nv).States().Able) > 0 {
+	isKept := func(n string) bool { return n != node && !slices.Contains(givenUp, n) }
+	if len(lost) > 0 || len(givenUp) > 0 && slices.ContainsFunc(p.Waiting, isKept) || len(m.catalog.Assess(&nv).States().Able) > 0 {
 		return &nv, done + "; the replicas are still starting, so check " + advice.Run("volume status %s", v.Name), nil
 	}
 	return &nv, "", nil

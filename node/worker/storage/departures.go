@@ -23,10 +23,10 @@ func departuresOf(want *desired, all []target.Departure) (out []ipc.Departure) {
 			ofDisk[v.Disk.Target] = true
 		}
 	}
-	room := map[bool]int{true: maxReportedSilences, false: maxReportedLogouts}
+	remaining := map[bool]int{true: maxReportedSilences, false: maxReportedLogouts}
 	for _, d := range all {
-		if want.storage.Targets[d.Target] != nil && !ofDisk[d.Target] && room[d.Silent] > 0 {
-			room[d.Silent]--
+		if want.storage.Targets[d.Target] != nil && !ofDisk[d.Target] && remaining[d.Silent] > 0 {
+			remaining[d.Silent]--
 			out = append(out, ipc.Departure(d))
 		}
 	}

@@ -59,7 +59,7 @@ func (f *diskTestFeature) test() {
 func (f *diskTestFeature) report(d *ipc.StorageDetail) {
 	why := f.failure.Load()
 	if began := f.running.Load(); began != nil && f.clock.Now().Sub(*began) >= diskTestLimit {
-		why = new(fmt.Sprintf("it has not finished within %.0f s", diskTestLimit.Seconds()))
+		why = new(fmt.Sprintf("no response within %.0f s", diskTestLimit.Seconds()))
 	}
 	if why != nil && f.format() >= clusterformat.DiskTests {
 		d.Said.Add(ipc.DiskTestFeature, ipc.DiskTestReport{Failure: *why})

@@ -41,7 +41,7 @@ func TestFailedTestWritesAreReported(t *testing.T) {
 		t.Errorf("a slow write is reported: %s", got)
 	}
 	f.running.Store(new(f.clock.Now().Add(-diskTestLimit)))
-	if got := reported(); !strings.Contains(got, "has not finished") {
+	if got := reported(); !strings.Contains(got, "no response") {
 		t.Errorf("the report of a hung write is %q", got)
 	}
 	format--
