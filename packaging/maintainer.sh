@@ -66,6 +66,16 @@ enable_unit() {
 	fi
 }
 
+# keep_cgroups puts an idle process into the cgroup of each service that release 0.4.0 supervises. systemd removes an
+# empty cgroup when it restarts the unit, and that supervisor can then run no check or stop. The process ends with the service.
+keep_cgroups() {
+	for cgroup in /sys/fs/cgroup/system.slice/clusterd.service/service-* /sys/fs/cgroup/unified/system.slice/clusterd.service/service-*; do
+		if is_clusterd "${cgroup##*-}" && [ "$(version_of "/proc/${cgroup##*-}/exe")" = 0.4.0 ]; then
+			setsid sh -c 'echo $$ >"$1/cgroup.procs" || exit; sleep infinity &' sh "$cgroup" </dev/null >/dev/null 2>&1 || true
+		fi
+	done
+}
+
 # restart_control replaces only the control process, so the workers keep running and I/O is not
 # interrupted. Without its configuration file, the new process could not start, and the node would
 # lose its lease. A new default file is no remedy, because the node may need other settings.
@@ -239,6 +249,7 @@ deb:postinstall:configure:* | rpm:postinstall:*)
 	create_account
 	enable_unit upgrade
 	reload_systemd
+	keep_cgroups
 	restart_control
 	;;
 deb:preremove:upgrade:0.4.0)

@@ -25,10 +25,7 @@ const cgroupName = "cgroup"
 
 // cgroup is the cgroup (version 2) of a service, below the cgroup of clusterd's systemd unit. It
 // allows the service's processes to be killed even if their supervisor was killed.
-type cgroup struct {
-	dir string
-	f   *os.File // used to start processes in the cgroup
-}
+type cgroup struct{ dir string }
 
 // newCgroup creates the cgroup of a service and records its path in the supervisor's directory
 // before any process runs in it. It returns nil if no cgroup is delegated to this process. The
@@ -46,11 +43,20 @@ func newCgroup(root *os.Root, service string) (*cgroup, error) {
 	if err != nil {
 		return nil, fmt.Errorf("create the cgroup of a service: %w", err)
 	}
-	f, err := os.OpenFile(dir, unix.O_DIRECTORY|unix.O_PATH, 0)
-	if err != nil {
-		return nil, errors.Join(fmt.Errorf("open the cgroup of a service: %w", err), os.Remove(dir))
+	return &cgroup{dir}, nil
+}
+
+// open returns the descriptor with which a process starts in the cgroup. It creates the cgroup again if
+// necessary, because systemd removes the empty cgroups of a unit when it restarts the unit.
+func (c *cgroup) open() (*os.File, error) {
+	if err := os.Mkdir(c.dir, 0o755); err != nil && !errors.Is(err, fs.ErrExist) {
+		return nil, fmt.Errorf("create the cgroup of a service: %w", err)
 	}
-	return &cgroup{dir, f}, nil
+	f, err := os.OpenFile(c.dir, unix.O_DIRECTORY|unix.O_PATH, 0)
+	if err != nil {
+		return nil, fmt.Errorf("open the cgroup of a service: %w", err)
+	}
+	return f, nil
 }
 
 // Cgroups reports whether each service that runs under this process's systemd unit gets its own

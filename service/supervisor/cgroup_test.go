@@ -6,6 +6,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -93,6 +94,27 @@ func TestACgroupEndsWithItsService(t *testing.T) {
 	}
 	if made, err := filepath.Glob(dir + "/service-*"); err != nil || len(made) != 0 {
 		t.Errorf("left behind: %v %v", made, err)
+	}
+}
+
+// systemd removes the empty cgroups of a unit when it restarts the unit.
+func TestARemovedCgroupReturns(t *testing.T) {
+	t.Parallel()
+	dir, fd := unit(t)
+	s := begin(t, func(c *exec.Cmd) { c.SysProcAttr = &syscall.SysProcAttr{UseCgroupFD: true, CgroupFD: fd} })
+	made, err := filepath.Glob(dir + "/service-*")
+	if err != nil || len(made) != 1 {
+		t.Fatalf("its cgroup: %v %v", made, err)
+	}
+	if err := unix.Rmdir(made[0]); err != nil {
+		t.Fatal(err)
+	}
+	s.sh(patience, stray)
+	if pid := s.pid("stray"); !slices.Contains(pidsOf(made[0]), pid) {
+		t.Errorf("process %d is not among %v", pid, pidsOf(made[0]))
+	}
+	if left, err := s.End(t.Context()); err != nil || len(left) > 0 {
+		t.Errorf("end: %v, left %v", err, left)
 	}
 }
 

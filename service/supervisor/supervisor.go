@@ -108,9 +108,6 @@ func Run(ctx context.Context, dir string, incarnation uint64) error {
 	if err != nil {
 		return err
 	}
-	if in != nil {
-		defer in.f.Close()
-	}
 	ln, err := sockname.Listen(filepath.Join(dir, socketName), sockname.Private)
 	if err != nil {
 		return fmt.Errorf("start the service supervisor in %s: %w", dir, err)
@@ -254,6 +251,9 @@ func (h *supervisor) run(q request, left <-chan struct{}) (Result, error) {
 	}
 	h.mu.Lock()
 	pid, ended, err := h.start(q, w)
+	if h.cgroup != nil && (errors.Is(err, syscall.ENOENT) || errors.Is(err, syscall.ENODEV)) { // systemd has just removed the cgroup
+		pid, ended, err = h.start(q, w)
+	}
 	h.mu.Unlock()
 	_ = w.Close() // the action has its own descriptor, and nothing was written through this one
 	if err != nil {
@@ -278,7 +278,12 @@ func (h *supervisor) start(q request, out *os.File) (int, <-chan syscall.WaitSta
 
 	sys := &syscall.SysProcAttr{Setsid: true}
 	if h.cgroup != nil {
-		sys.UseCgroupFD, sys.CgroupFD = true, int(h.cgroup.f.Fd())
+		f, err := h.cgroup.open()
+		if err != nil {
+			return 0, nil, err
+		}
+		defer f.Close()
+		sys.UseCgroupFD, sys.CgroupFD = true, int(f.Fd())
 	}
 	argv := append([]string{"/bin/sh", "-c", resetWrapper, "sh"}, q.Args...)
 	return h.tree.start(argv, &syscall.ProcAttr{Dir: "/", Env: q.Env,
