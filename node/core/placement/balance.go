@@ -22,7 +22,7 @@ const (
 )
 
 // quietPeriod measures how long the cluster has been undisturbed. A disturbance is a node that goes online or
-// offline, a change of an in-sync set, or a change of a primary that the Planner has not requested.
+// offline, a change of an in-sync set, or a handover or a failover that the Planner has not requested.
 type quietPeriod struct {
 	began   env.Boot
 	online  string
@@ -31,9 +31,10 @@ type quietPeriod struct {
 
 // volumeRoles holds the roles of a volume's nodes at the last call of observe.
 type volumeRoles struct {
-	primary  string
-	inSync   []string
-	expected string // the node to which the Planner has asked the primary to move
+	primary   string
+	preferred string
+	inSync    []string
+	expected  string // the node to which the Planner has asked the primary to move
 }
 
 func (q *quietPeriod) observe(now env.Boot, spots []StorageNode, vols map[string]*storage.Volume) {
@@ -54,6 +55,10 @@ func (q *quietPeriod) observe(now env.Boot, spots []StorageNode, vols map[string
 			continue
 		}
 		if was != nil {
+			if c.Preferred != was.preferred && c.Preferred != "" && c.Preferred != c.Primary && c.Preferred != was.expected {
+				q.began = now // otherwise another volume would move to the node that an operator is emptying
+			}
+			was.preferred = c.Preferred
 			sameSet := len(was.inSync) == len(c.ISR) && !slices.ContainsFunc(was.inSync, func(n string) bool { return !c.InSync(n) })
 			if sameSet && c.Primary == was.primary {
 				continue
@@ -62,7 +67,7 @@ func (q *quietPeriod) observe(now env.Boot, spots []StorageNode, vols map[string
 				q.began = now
 			}
 		}
-		q.volumes[id] = &volumeRoles{primary: c.Primary, inSync: slices.Clone(c.ISR)}
+		q.volumes[id] = &volumeRoles{primary: c.Primary, preferred: c.Preferred, inSync: slices.Clone(c.ISR)}
 	}
 }
 

@@ -72,8 +72,29 @@ func TestUnfinishedHandoversCountAsDone(t *testing.T) {
 	w.run(balanceAfter)
 	for _, id := range []string{"a", "b"} {
 		w.vols[id].Config.Preferred, w.vols[id].Config.Epoch = "n2", 2
+		w.t.quiet.expect([]*storage.Volume{w.vols[id]}, "n2")
 	}
 	if w.run(time.Minute); len(w.log) > 0 {
 		t.Errorf("the balance overshoots with %v", w.log)
+	}
+}
+
+func TestOnlyAnotherPartysHandoverIsADisturbance(t *testing.T) {
+	t.Parallel()
+	for _, own := range []bool{true, false} {
+		w := newPlannerWorld()
+		v := w.add("a", "n1", "n2")
+		var q quietPeriod
+		q.observe(1, nil, w.vols)
+		v.Config.Preferred = "n2"
+		want := env.Boot(2) // a handover that does not finish disturbs only once
+		if own {
+			q.expect([]*storage.Volume{v}, "n2")
+			want = 1
+		}
+		q.observe(2, nil, w.vols)
+		if q.observe(3, nil, w.vols); q.began != want {
+			t.Errorf("own handover %v: the quiet period began at %d, want %d", own, q.began, want)
+		}
 	}
 }

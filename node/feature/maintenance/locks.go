@@ -125,8 +125,11 @@ func (m *maintenance) leaveLockspaces(ctx context.Context) error {
 			return fmt.Errorf("leave the unused lockspaces: %w", err)
 		}
 		if m.Clock.Now() > end {
-			return api.Errorf(api.CodeRefused, "clusteradm lock spaces",
-				"lockspace %s is in use on %s", spaces[0], m.Self().Node)
+			next := "clusteradm lock spaces"
+			if strings.HasPrefix(spaces[0], "lvm_") { // a started group keeps its lockspace without any active volume
+				next = "run vgchange --lockstop on " + m.Self().Node + ", repeat this command, and then run vgchange --lockstart there"
+			}
+			return api.Errorf(api.CodeRefused, next, "lockspace %s is in use on %s", spaces[0], m.Self().Node)
 		}
 		if err := m.Clock.Sleep(ctx, 100*time.Millisecond); err != nil {
 			return err
