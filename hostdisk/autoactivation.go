@@ -6,7 +6,9 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 
+	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/internal/files/durable"
 )
 
@@ -48,6 +50,32 @@ func allowAutoactivation(ctx context.Context, wwid string) error {
 	}
 	defer reloadUdev(ctx)
 	return remove(path)
+}
+
+// activeContents returns the logical volumes and RAID arrays that are active on a device or on its partitions. sys is the
+// directory of block devices in sysfs.
+func activeContents(sys, device string) (out []string) {
+	for _, dir := range glob(sys, device, "holders/*") {
+		switch holder := filepath.Base(dir); {
+		case strings.HasPrefix(readTrimmed(sys, holder, "dm/uuid"), "LVM-"):
+			out = append(out, "/dev/mapper/"+readTrimmed(sys, holder, "dm/name"))
+		case strings.HasPrefix(holder, "md"):
+			out = append(out, "/dev/"+holder)
+		default:
+			out = append(out, activeContents(sys, holder)...)
+		}
+	}
+	return out
+}
+
+// warnOfActiveContents tells an operator what the host has activated before it got the rule of preventAutoactivation.
+func (h *Host) warnOfActiveContents(g *api.DiskGrant) {
+	if dm := mapOf(g.WWID); dm != "" {
+		if active := activeContents("/sys/block", dm); len(active) > 0 {
+			h.warn("%s on disk %s is already active on this host; deactivate it with vgchange -an GROUP or mdadm --stop",
+				strings.Join(active, ", "), g.Volume)
+		}
+	}
 }
 
 // MayAutoactivate reports whether the disk may contain a volume group or a RAID array, and this host

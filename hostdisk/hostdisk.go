@@ -473,6 +473,9 @@ func (h *Host) attach(ctx context.Context, c Cluster, w, before *Wish, was *runt
 		if err := preventAutoactivation(ctx, g.WWID); err != nil {
 			return d, g, err
 		}
+		if w.Boot {
+			h.warnOfActiveContents(&g)
+		}
 	}
 	reserveForMultipath(ctx, g.WWID)
 	if d.Paths, err = h.login(ctx, &g); err != nil {

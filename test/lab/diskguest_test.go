@@ -37,7 +37,11 @@ for v in whole parted; do lvcreate -an -Zn -n root -L 8M $v; done
 	if strings.Count(out, "--no-autoactivation") != 2 || strings.Count(out, "1 of 1 path") != 2 {
 		t.Errorf("each attach must succeed and name the flag:\n%s", out)
 	}
-	n1.MustRun("until [ -e /dev/whole/root -a -e /dev/parted/root ]; do sleep 0.2; done\n" + settle + "vgchange -an\n" + detach)
+	n1.MustRun("until [ -e /dev/whole/root -a -e /dev/parted/root ]; do sleep 0.2; done\n" + settle)
+	if out := n1.MustRun("clusteradm disk attach parted --no-autoactivation"); !strings.Contains(out, "/dev/mapper/parted-root on") {
+		t.Errorf("the attach does not name the volume that is already active:\n%s", out)
+	}
+	n1.MustRun("vgchange -an\n" + detach)
 
 	n1.MustRun("for v in whole parted; do clusteradm disk attach $v --no-autoactivation; done")
 	expect("with --no-autoactivation", "")
