@@ -127,7 +127,7 @@ func (m *maintenance) leaveLockspaces(ctx context.Context) error {
 		if m.Clock.Now() > end {
 			next := "clusteradm lock spaces"
 			if strings.HasPrefix(spaces[0], "lvm_") { // a started group keeps its lockspace without any active volume
-				next = "run vgchange --lockstop on " + m.Self().Node + ", repeat this command, and then run vgchange --lockstart there"
+				next = "run vgchange --lockstop on " + m.Self().Node + " (and vgchange --lockstart after the restart)"
 			}
 			return api.Errorf(api.CodeRefused, next, "lockspace %s is in use on %s", spaces[0], m.Self().Node)
 		}
