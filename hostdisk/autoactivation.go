@@ -68,12 +68,12 @@ func activeContents(sys, device string) (out []string) {
 	return out
 }
 
-// warnOfActiveContents tells an operator what the host has activated before it got the rule of preventAutoactivation.
+// warnOfActiveContents warns about the volumes and arrays that were activated before the host got the rule of preventAutoactivation.
 func (h *Host) warnOfActiveContents(g *api.DiskGrant) {
 	if dm := mapOf(g.WWID); dm != "" {
 		if active := activeContents("/sys/block", dm); len(active) > 0 {
-			h.warn("%s on disk %s is already active on this host; deactivate it with vgchange -an GROUP or mdadm --stop",
-				strings.Join(active, ", "), g.Volume)
+			h.warn("disk %s has active devices on this host: %s; deactivate them with vgchange -an GROUP or mdadm --stop",
+				g.Volume, strings.Join(active, ", "))
 		}
 	}
 }

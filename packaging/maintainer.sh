@@ -70,7 +70,7 @@ enable_unit() {
 # empty cgroup when it restarts the unit, and that supervisor can then run no check or stop. The process ends with the service.
 keep_cgroups() {
 	for cgroup in /sys/fs/cgroup/system.slice/clusterd.service/service-* /sys/fs/cgroup/unified/system.slice/clusterd.service/service-*; do
-		if is_clusterd "${cgroup##*-}" && [ "$(version_of "/proc/${cgroup##*-}/exe")" = 0.4.0 ]; then
+		if [ -e "$cgroup/cgroup.kill" ] && is_clusterd "${cgroup##*-}" && [ "$(version_of "/proc/${cgroup##*-}/exe")" = 0.4.0 ]; then
 			setsid sh -c 'echo $$ >"$1/cgroup.procs" || exit; sleep infinity &' sh "$cgroup" </dev/null >/dev/null 2>&1 || true
 		fi
 	done
@@ -255,7 +255,7 @@ deb:postinstall:configure:* | rpm:postinstall:*)
 deb:preremove:upgrade:0.4.0)
 	# No script of this package runs after dpkg has deleted the file.
 	echo "blockhouse: release 0.4.0 has no /usr/sbin/mount.gfs2, so GFS2 would be mounted without the cluster's checks" >&2
-	echo "next: on a host that mounts GFS2 from /etc/fstab, run after the downgrade: clusteradm compat install /sbin" >&2
+	echo "next: on a host that mounts GFS2 from /etc/fstab, run after the downgrade: ln -s clusteradm /usr/sbin/mount.gfs2" >&2
 	;;
 deb:preremove:remove:* | rpm:preremove:0:)
 	# The services move away first, and the node stops before its binary is removed.

@@ -105,7 +105,8 @@ func (a *app) diskAttachCmd() *cobra.Command {
 			err = a.printAttached(d)
 			if d.MayAutoactivate() && (!w.Shared || d.Filesystem != "LVM2_member") { // several hosts expect a shared volume group
 				fmt.Fprintf(a.Err, "note: this host activates any LVM or RAID on %s. If the disk belongs to a virtual machine, "+
-					"deactivate them with vgchange -an GROUP or mdadm --stop, and run %s\n", clean(d.Volume), advice.Run("disk attach %s --no-autoactivation", d.Volume))
+					"deactivate its volume groups (vgchange -an) and arrays (mdadm --stop), and run %s\n",
+					clean(d.Volume), advice.Run("disk attach %s --no-autoactivation", d.Volume))
 			}
 			return err
 		})

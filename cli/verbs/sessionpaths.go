@@ -62,7 +62,8 @@ func (a *app) sessionForgetCmd() *cobra.Command {
 	})
 	c.Long = `Delete the recorded paths of an initiator that was retired, or that no longer
 uses some of its LUNs. The command closes no session. Whatever the initiator
-still uses is recorded again.`
+still uses is recorded again. The command also allows a rollback although the
+host has not logged out, so run it only if the host has no such LUN in use.`
 	c.Example = "  clusteradm session forget iqn.2026-01.com.example:web1"
 	c.Flags().StringVar(&q.Target, "target", "", "delete only the record for this target")
 	return c

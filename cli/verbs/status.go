@@ -298,7 +298,7 @@ func (a *app) quorumLine(st api.Status) string {
 	}
 	switch {
 	case len(q.Online) < q.Needed:
-		s += "; the cluster works, but voters that lag or have a full disk are not counted"
+		s += "; voters that are not online, lag or have a full disk are not counted"
 	case q.Survives == 0:
 		s += "; losing one more voter stops the cluster"
 	case q.Survives > 0:

@@ -88,7 +88,7 @@ func makeReserve(path string, size int64) error {
 	return fmt.Errorf("reserve space in data_dir: %w", err)
 }
 
-// keepSpares prepares the files that a restart on a full disk must write, and that may not have been written by this version.
+// keepSpares creates the spares of the files that a restart on a full disk must write.
 func keepSpares(dataDir string) {
 	for _, path := range []string{filepath.Join(dataDir, identity.File), stoppedPath(dataDir)} {
 		_ = durable.KeepSpare(path) // status reports a full or failing disk

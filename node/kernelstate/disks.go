@@ -128,7 +128,7 @@ func naaOfMap(dir string) string {
 }
 
 // lunNAA returns the NAA identifier of a disk that a Blockhouse cluster serves, or "" for any other
-// disk. After an interrupted scan the kernel lacks the identifier of a path, but udev has read it for the map.
+// disk. After an interrupted scan the kernel has no identifier for a path, but udev has read it for the map.
 func lunNAA(dir, mapNAA string) string {
 	if !isBlockhouse(filepath.Join(dir, "device/vendor")) {
 		return ""

@@ -219,3 +219,10 @@ func (a Assessment) States() (x States) {
 
 // Stuck reports whether some in-sync replicas are on running nodes but none of them may serve.
 func (x States) Stuck() bool { return len(x.Able) == 0 && len(x.Waiting)+len(x.Unopened) > 0 }
+
+// KeepsWaiting reports whether a request gives up only replicas that are not waiting. It must then not end in a
+// forced promotion, which would set aside replicas that the operator has not given up.
+func (p States) KeepsWaiting(givenUp []string) bool {
+	return len(givenUp)+len(p.Dead)+len(p.Unopened) > 0 &&
+		!slices.ContainsFunc(p.Waiting, func(n string) bool { return slices.Contains(givenUp, n) })
+}

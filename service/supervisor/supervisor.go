@@ -251,9 +251,6 @@ func (h *supervisor) run(q request, left <-chan struct{}) (Result, error) {
 	}
 	h.mu.Lock()
 	pid, ended, err := h.start(q, w)
-	if h.cgroup != nil && (errors.Is(err, syscall.ENOENT) || errors.Is(err, syscall.ENODEV)) { // systemd has just removed the cgroup
-		pid, ended, err = h.start(q, w)
-	}
 	h.mu.Unlock()
 	_ = w.Close() // the action has its own descriptor, and nothing was written through this one
 	if err != nil {
@@ -267,6 +264,14 @@ func (h *supervisor) run(q request, left <-chan struct{}) (Result, error) {
 
 // start starts a process of the service. The caller holds h.mu.
 func (h *supervisor) start(q request, out *os.File) (int, <-chan syscall.WaitStatus, error) {
+	pid, ended, err := h.startOnce(q, out)
+	if h.cgroup != nil && (errors.Is(err, syscall.ENOENT) || errors.Is(err, syscall.ENODEV)) { // systemd has just removed the cgroup
+		return h.startOnce(q, out)
+	}
+	return pid, ended, err
+}
+
+func (h *supervisor) startOnce(q request, out *os.File) (int, <-chan syscall.WaitStatus, error) {
 	if h.stopping {
 		return 0, nil, errors.New("cannot start a process: the service is being stopped")
 	}

@@ -38,7 +38,7 @@ for v in whole parted; do lvcreate -an -Zn -n root -L 8M $v; done
 		t.Errorf("each attach must succeed and name the flag:\n%s", out)
 	}
 	n1.MustRun("until [ -e /dev/whole/root -a -e /dev/parted/root ]; do sleep 0.2; done\n" + settle)
-	if out := n1.MustRun("clusteradm disk attach parted --no-autoactivation"); !strings.Contains(out, "/dev/mapper/parted-root on") {
+	if out := n1.MustRun("clusteradm disk attach parted --no-autoactivation"); !strings.Contains(out, "host: /dev/mapper/parted-root;") {
 		t.Errorf("the attach does not name the volume that is already active:\n%s", out)
 	}
 	n1.MustRun("vgchange -an\n" + detach)

@@ -17,8 +17,9 @@ const FormatWithPaths = 4
 const MaxRecordedHosts = 1024
 
 // HostPaths records how an initiator has used a target. The record outlives the sessions, so that the
-// leader can tell a host that has lost a volume from one that never used it. It only guides placement
-// and health (SAFETY §12.1). A record is replaced, never modified.
+// leader can tell a host that has lost a volume from one that never used it. It guides placement and
+// health (SAFETY §12.1), and names the LUNs of a host that has stopped responding (SAFETY §4.14).
+// A record is replaced, never modified.
 type HostPaths struct {
 	Target    string `json:"target"`
 	Initiator string `json:"initiator"` // in lowercase

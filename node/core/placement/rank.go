@@ -34,7 +34,7 @@ type Candidate struct {
 	regained      []string // the hosts that have lost the current primary, and reach the node
 	guests        []string // those of Stranded that run on the current primary
 	regainsRemote bool     // one of regained does not run on the node
-	suspect       bool     // probes suggest that the hosts behind a floating address cannot reach the node
+	suspect       bool     // probes suggest that the hosts behind a floating address cannot reach the node, or its disk is failing
 	slow          bool     // the node's disk is slow for a volume of the group, or its portals lose packets
 	present       int      // grows with the volumes that the node serves already or is about to serve
 	unknownTo     int      // the number of hosts that have never logged in to the node

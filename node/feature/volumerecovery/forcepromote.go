@@ -163,8 +163,7 @@ func (m *Recovery) resumeWithSurvivors(ctx context.Context, v *storage.Volume, n
 	}
 
 	nv, done := *v, "volume "+v.Name+" continues, and no replica had to be discarded"
-	lost := slices.Concat(p.Dead, p.Unopened)
-	if len(lost) > 0 {
+	if lost := slices.Concat(p.Dead, p.Unopened); len(lost) > 0 {
 		var err error
 		nv, err = m.shrinkInSyncSet(ctx, v, m.catalog.Assess(v).WithoutLost(node, lost))
 		if err != nil {
@@ -181,9 +180,7 @@ func (m *Recovery) resumeWithSurvivors(ctx context.Context, v *storage.Volume, n
 	}) {
 		return &nv, done, nil
 	}
-	// A promotion would set aside replicas that the operator has not given up, or would now be refused.
-	isKept := func(n string) bool { return n != node && !slices.Contains(givenUp, n) }
-	if len(lost) > 0 || len(givenUp) > 0 && slices.ContainsFunc(p.Waiting, isKept) || len(m.catalog.Assess(&nv).States().Able) > 0 {
+	if p.KeepsWaiting(givenUp) || len(m.catalog.Assess(&nv).States().Able) > 0 { // the latter refuses a promotion
 		return &nv, done + "; the replicas are still starting, so check " + advice.Run("volume status %s", v.Name), nil
 	}
 	return &nv, "", nil

@@ -209,7 +209,7 @@ func (s *site) resumeWithSurvivors(node string, givenUp []string) (bool, error) 
 			return false, err
 		}
 	}
-	return s.awaitServed(8*time.Second) || len(s.assess().States().Able) > 0, nil
+	return s.awaitServed(8*time.Second) || p.KeepsWaiting(givenUp) || len(s.assess().States().Able) > 0, nil
 }
 
 // exchange continues the volume from a set-aside replica of h, as releaseSetAside, volumeAdopt and exchange do. The
