@@ -36,7 +36,7 @@ clusteradm service add db --volume db --mkfs ext4 --fs /srv/db --ip 192.0.2.50/2
 	n1.MustRun("clusteradm fs create shared --size 256M --mount /srv/shared --timeout 9m")
 	n1.MustRun("clusteradm volume create raw --size 128M --replicas 2 --timeout 5m")
 	// This service has no process, so a restart of clusterd finds its cgroup empty.
-	n1.MustRun("clusteradm service add agent --ocf heartbeat:Dummy --timeout 5m")
+	n1.MustRun("clusteradm service add agent --ocf heartbeat:Dummy,state=/run/agent.state --timeout 5m")
 	w.settle()
 	w.owner.MustRun(`mariadb -S /run/mysqld/db.sock -e "CREATE USER app@'%' IDENTIFIED BY 'secret'; GRANT ALL ON *.* TO app@'%';
 CREATE DATABASE app; CREATE TABLE app.t (n INT PRIMARY KEY)"`)
