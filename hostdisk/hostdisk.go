@@ -626,14 +626,15 @@ func (h *Host) detachFor(ctx context.Context, c Cluster, volume string, force bo
 			_ = os.Remove(cmp.Or(was.Mount, w.Mount)) // only if it is empty
 		}
 	}
+	// The disk has not been attached since boot, or its attach has failed after reserveForMultipath.
+	if wwid := cmp.Or(was.WWID, w.WWID); wwid != "" && (was.WWID == "" || mapOf(wwid) == "") {
+		_, _ = runTool(ctx, "multipath", "-w", wwid)
+	}
 	var stuck error
 	if was.WWID != "" {
 		if stuck = h.dropMap(ctx, was.WWID, force); stuck != nil && !force {
 			return stuck
 		}
-	}
-	if was.WWID == "" && w.WWID != "" { // the disk has not been attached since boot
-		_, _ = runTool(ctx, "multipath", "-w", w.WWID)
 	}
 	var pending string // the target at which this host is still logged in
 	if target := cmp.Or(was.Target, w.Target); target != "" {

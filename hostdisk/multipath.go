@@ -264,7 +264,6 @@ func failWithoutPath(ctx context.Context, wwid string) {
 // path.
 func (h *Host) dropMap(ctx context.Context, wwid string, force bool) error {
 	if mapOf(wwid) == "" {
-		_, _ = runTool(ctx, "multipath", "-w", wwid) // an attach may have failed after reserveForMultipath
 		return nil
 	}
 	if force {

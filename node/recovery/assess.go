@@ -222,7 +222,7 @@ func (x States) Stuck() bool { return len(x.Able) == 0 && len(x.Waiting)+len(x.U
 
 // KeepsWaiting reports whether a request gives up only replicas that are not waiting. It must then not end in a
 // forced promotion, which would set aside replicas that the operator has not given up.
-func (p States) KeepsWaiting(givenUp []string) bool {
-	return len(givenUp)+len(p.Dead)+len(p.Unopened) > 0 &&
-		!slices.ContainsFunc(p.Waiting, func(n string) bool { return slices.Contains(givenUp, n) })
+func (x States) KeepsWaiting(givenUp []string) bool {
+	return len(givenUp)+len(x.Dead)+len(x.Unopened) > 0 &&
+		!slices.ContainsFunc(x.Waiting, func(n string) bool { return slices.Contains(givenUp, n) })
 }

@@ -84,11 +84,12 @@ func TestDisks(t *testing.T) {
 		}
 	})
 
-	f.row(t, "RestartAndFenceOnAFullDisk", f.restartAndFenceOnAFullDisk)
-
 	if testproc.Selected(t, testproc.Soak) { // the row waits for status.StallTimeout
 		f.row(t, "LogStalls", f.logStalls)
 	}
+
+	// This row is last, because it leaves a volume with one replica, whose node the leader would spare in LogStalls.
+	f.row(t, "RestartAndFenceOnAFullDisk", f.restartAndFenceOnAFullDisk)
 }
 
 // restartAndFenceOnAFullDisk lets another program take every block that a primary frees, as a flood of logs does.

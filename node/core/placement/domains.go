@@ -55,19 +55,14 @@ func (r ranking) load(s *StorageNode, extra int64) float64 {
 // next to replicas in the kept domains. A working disk comes first, then the volume's group, free space, failure
 // domains, the paths of hosts, and load.
 func (r ranking) compare(a, b *StorageNode, kept []Domain, size int64) int {
-	switch {
-	case a.DiskFails && !b.DiskFails:
-		return 1
-	case b.DiskFails && !a.DiskFails:
-		return -1
-	}
 	full := func(s *StorageNode) int {
 		if s.Space != 0 && s.Space < size {
 			return 1
 		}
 		return 0
 	}
-	return cmp.Or(cmp.Compare(b.affinity.group, a.affinity.group), cmp.Compare(full(a), full(b)),
+	return cmp.Or(falseFirst(a.DiskFails, b.DiskFails),
+		cmp.Compare(b.affinity.group, a.affinity.group), cmp.Compare(full(a), full(b)),
 		cmp.Compare(a.Domain.overlap(kept), b.Domain.overlap(kept)), cmp.Compare(b.affinity.hosts, a.affinity.hosts),
 		cmp.Compare(r.load(a, 0), r.load(b, 0)), cmp.Compare(roughly(b.Space), roughly(a.Space)))
 }

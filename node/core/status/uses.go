@@ -50,13 +50,21 @@ func (p *LeaseInput) silentHosts() (out []ipc.Departure) {
 // WithSessions completes the uses that the cluster state records for a volume. It adds one use for
 // each initiator that is logged in to the target of one of the LUNs, or that has stopped responding there.
 func (p *NodeInput) WithSessions(recorded storage.Uses) storage.Uses {
-	writable := map[string]bool{} // by target
-	for _, u := range recorded {
-		if u.Kind == storage.UsedByLUN {
-			writable[u.Target] = writable[u.Target] || !u.ReadOnly
+	uses, writable := p.withLiveSessions(recorded), writableTargets(recorded)
+	for _, d := range p.silentHosts() {
+		if hasUsedLUN(p.Storage.Paths[d.Target][d.Initiator], recorded) {
+			uses = append(uses, storage.Use{Kind: storage.UsedBySession, Name: d.Initiator, Target: d.Target, ReadOnly: !writable[d.Target],
+				Silent: true, Next: "reconnect that host and log it out; if it is off or has restarted, run " +
+					advice.Run("session forget %s", d.Initiator)})
 		}
 	}
-	uses := slices.Clone(recorded)
+	slices.SortStableFunc(uses, byKind)
+	return uses
+}
+
+// withLiveSessions is like WithSessions, but adds only the initiators that are logged in.
+func (p *LeaseInput) withLiveSessions(recorded storage.Uses) storage.Uses {
+	uses, writable := slices.Clone(recorded), writableTargets(recorded)
 	for _, s := range p.LiveSessions() {
 		writes, exported := writable[s.Target]
 		u := storage.Use{Kind: storage.UsedBySession, Name: s.Initiator, Target: s.Target, ReadOnly: !writes,
@@ -65,15 +73,21 @@ func (p *NodeInput) WithSessions(recorded storage.Uses) storage.Uses {
 			uses = append(uses, u)
 		}
 	}
-	for _, d := range p.silentHosts() {
-		if hasUsedLUN(p.Storage.Paths[d.Target][d.Initiator], recorded) {
-			uses = append(uses, storage.Use{Kind: storage.UsedBySession, Name: d.Initiator, Target: d.Target, ReadOnly: !writable[d.Target],
-				Silent: true, Next: "reconnect that host and log it out; if it is off or has restarted, run " +
-					advice.Run("session forget %s", d.Initiator)})
+	slices.SortStableFunc(uses, byKind)
+	return uses
+}
+
+func byKind(a, b storage.Use) int { return cmp.Compare(a.Kind, b.Kind) }
+
+// writableTargets reports, for the target of each LUN among the uses, whether one of those LUNs accepts writes.
+func writableTargets(uses storage.Uses) map[string]bool {
+	writable := map[string]bool{}
+	for _, u := range uses {
+		if u.Kind == storage.UsedByLUN {
+			writable[u.Target] = writable[u.Target] || !u.ReadOnly
 		}
 	}
-	slices.SortStableFunc(uses, func(a, b storage.Use) int { return cmp.Compare(a.Kind, b.Kind) })
-	return uses
+	return writable
 }
 
 // hasUsedLUN reports whether the record of a host, which may be nil, has one of the LUNs among the uses.
@@ -87,8 +101,8 @@ func hasUsedLUN(host *storage.HostPaths, uses storage.Uses) bool {
 
 // UsedBy returns the API form of the uses of a volume. A tenant sees only its own hosts and clones.
 func UsedBy(p *View, who api.Principal, recorded storage.Uses) (out []api.VolumeUse) {
-	for _, u := range p.WithSessions(recorded) {
-		if !u.Silent && (who.Sees("") || who.Sees(tenantOf(p.Storage, u))) {
+	for _, u := range p.withLiveSessions(recorded) {
+		if who.Sees("") || who.Sees(tenantOf(p.Storage, u)) {
 			out = append(out, api.VolumeUse{Kind: u.Kind.String(), Name: u.Name, Target: u.Target, ReadOnly: u.ReadOnly})
 		}
 	}

@@ -92,10 +92,12 @@ func (sa *setAsideStore) claimDirectory() error {
 	defer sa.claiming.Unlock()
 	dir := volumedir.Dir{Path: sa.cfg.VolumeDir(), DataDir: sa.cfg.DataDir}
 	err := sa.cover.Check(dir, filepath.Ext(sa.files().storePath("")))
-	if sa.covered.Store(err != nil); err == nil {
+	covered := err != nil
+	sa.covered.Store(covered)
+	if !covered {
 		err = dir.Claim()
 	}
-	if sa.covered.Load() || errors.Is(err, volumedir.ErrUnmounted) {
+	if covered || errors.Is(err, volumedir.ErrUnmounted) {
 		sa.unmounted.Store(new(err.Error()))
 		return err
 	}
