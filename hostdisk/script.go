@@ -7,6 +7,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/internal/system/distro"
 	"github.com/blockhouse-san/blockhouse/internal/system/openiscsi"
+	"github.com/blockhouse-san/blockhouse/internal/text/advice"
 )
 
 // secretSetting is the setting of an open-iscsi record that holds the CHAP secret.
@@ -103,7 +104,7 @@ done
 	b.WriteString("done\n")
 	fmt.Fprintf(&b, secretScript, openiscsi.RecordLock, openiscsi.Dir, openiscsi.RecordDir, g.Target, iface,
 		secretSetting, g.Secret)
-	fmt.Fprintf(&b, "multipath -a %s >/dev/null || true\n", g.WWID) // as reserveForMultipath does
+	b.WriteString(advice.Shell("multipath -a %s", g.WWID) + " >/dev/null || true\n") // as reserveForMultipath does
 	b.WriteString(loop)
 	fmt.Fprintf(&b, `	$n -l || echo "cannot log in to $portal yet" >&2
 done
