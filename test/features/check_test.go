@@ -3,6 +3,7 @@ package features
 import (
 	"encoding/json"
 	"fmt"
+	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -12,16 +13,39 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/block/file"
 	"github.com/blockhouse-san/blockhouse/cli/clustercheck"
 	"github.com/blockhouse-san/blockhouse/internal/testkit/testproc"
+	"github.com/blockhouse-san/blockhouse/internal/testkit/testreaper"
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster/inprocess"
 )
 
+// keepFilesInMemory moves the test's temporary files to /dev/shm, unless that is missing or small, as in a container.
+func keepFilesInMemory(t *testing.T) {
+	if free, _, err := file.Space("/dev/shm"); err != nil || free < 2<<30 {
+		return
+	}
+	cluster.Bin(t) // the programs outlive this test
+	dir, err := testreaper.MkdirTemp("/dev/shm", "blockhouse-check-")
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() {
+		if err := os.RemoveAll(dir); err != nil {
+			t.Error(err)
+		}
+	})
+	t.Setenv("TMPDIR", dir)
+}
+
 // TestClusterCheck runs one check to its end, and kills another. test/faults plants the faults.
+//
+// The check creates no volume on a disk or link that it finds slow, and its own load would cost other clusters their
+// leader. The test therefore runs alone, and in memory if possible.
 func TestClusterCheck(t *testing.T) {
-	t.Parallel()
 	const patience = 3 * time.Minute
+	keepFilesInMemory(t)
 	c := inprocess.New(t, 3)
 	c.Node("n3").WriteConfig("[roles]\nstorage = false")
 	c.Up()
