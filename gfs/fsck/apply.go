@@ -84,8 +84,8 @@ func apply(dev *source, o *disk.Overlay, g ondisk.Geometry) error {
 	var j *journal.Journal
 	before, err := fs.Open(dev)
 	if err == nil {
-		fresh, heads, others = sorted(before, rest)
 		j = journalForRepair(before, o, rest)
+		fresh, heads, others = sorted(before, rest, j != nil)
 	} else {
 		others = rest
 	}
@@ -93,7 +93,7 @@ func apply(dev *source, o *disk.Overlay, g ondisk.Geometry) error {
 		return err // a read error does not justify an unjournaled write
 	}
 	if j == nil {
-		return direct(dev, g, append(fresh, others...), heads)
+		return direct(dev, g, fresh, others, heads)
 	}
 	err = j.Put(dev, fresh, slices.Concat(others, heads))
 	if !errors.Is(err, journal.ErrTooBig) {
@@ -142,8 +142,8 @@ func changes(o *disk.Overlay, g ondisk.Geometry) ([]fs.Change, error) {
 
 // sorted splits cs into blocks that are free on the device (fresh), resource group header and
 // bitmap blocks (heads), and all others. The bitmap itself may be damaged, so a block that holds
-// metadata never counts as free.
-func sorted(before *fs.FS, cs []fs.Change) (fresh, heads, others []fs.Change) {
+// metadata does not count as free if a journal can protect it.
+func sorted(before *fs.FS, cs []fs.Change, journaled bool) (fresh, heads, others []fs.Change) {
 	rgs, err := before.RGs()
 	if err != nil {
 		return nil, nil, cs
@@ -155,7 +155,7 @@ func sorted(before *fs.FS, cs []fs.Change) (fresh, heads, others []fs.Change) {
 			continue
 		}
 		if st, err := before.State(c.Addr); i >= 0 && err == nil && st == ondisk.Free {
-			if b, err := before.Block(c.Addr); err == nil && ondisk.TypeOf(b) == ondisk.TypeNone {
+			if b, err := before.Block(c.Addr); err == nil && (!journaled || ondisk.TypeOf(b) == ondisk.TypeNone) {
 				fresh = append(fresh, c)
 				continue
 			}
@@ -209,9 +209,10 @@ func putFlush(dev journal.Device, g ondisk.Geometry, cs []fs.Change) error {
 	return nil
 }
 
-// direct writes blocks without a journal. It writes the resource group blocks (heads) last.
-func direct(dev journal.Device, g ondisk.Geometry, cs, heads []fs.Change) error {
-	for _, part := range [][]fs.Change{cs, heads} {
+// direct writes blocks without a journal. The new blocks (fresh) are durable before anything refers to
+// them, and the resource group blocks (heads) go last.
+func direct(dev journal.Device, g ondisk.Geometry, fresh, others, heads []fs.Change) error {
+	for _, part := range [][]fs.Change{fresh, others, heads} {
 		if err := putFlush(dev, g, part); err != nil {
 			return err
 		}

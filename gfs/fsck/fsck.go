@@ -324,9 +324,7 @@ func (c *checker) clearJournal(i int, reason error) error {
 	_, err := journal.Open(c.f, i)
 	switch {
 	case damaged(err):
-		c.problem("Journal %d is missing or damaged (%v): recreating it", i, reason)
-		c.missing[i] = true
-		return c.dropJournal(i)
+		return c.salvageJournal(i, reason)
 	case err != nil:
 		return err
 	case errors.Is(reason, journal.ErrBroken), errors.Is(reason, journal.ErrNoHead):
@@ -337,6 +335,24 @@ func (c *checker) clearJournal(i int, reason error) error {
 	}
 	c.broken[i] = true
 	return nil
+}
+
+// salvageJournal replays the log of a journal that cannot be opened, if the damage has missed the log,
+// and has the journal recreated.
+func (c *checker) salvageJournal(i int, reason error) error {
+	loss := ""
+	switch dirty, err := journal.Salvage(c.dev, c.f, i); {
+	case damaged(err):
+		loss = " and discarding any transactions in it"
+	case err != nil:
+		return err
+	case dirty:
+		c.res.Replayed++
+		c.cfg.Info(fmt.Sprintf("journal %d replayed", i))
+	}
+	c.problem("Journal %d is missing or damaged (%v): recreating it%s", i, reason, loss)
+	c.missing[i] = true
+	return c.dropJournal(i)
 }
 
 // dropJournal removes the entry of an unusable journal from jindex. The journal's inode is not

@@ -52,15 +52,23 @@ type run struct {
 	n    uint32
 }
 
+// continuesWith reports whether journal block b, at the address addr, directly follows the run.
+func (r run) continuesWith(b uint32, addr uint64) bool {
+	return r.jblk+r.n == b && r.addr+uint64(r.n) == addr
+}
+
 // Open opens journal n and maps its blocks.
-func Open(f *fs.FS, n int) (*Journal, error) {
+func Open(f *fs.FS, n int) (*Journal, error) { return openJournal(f, n, false) }
+
+// openJournal is Open. With partial, it leaves the blocks with a damaged pointer unmapped instead of failing.
+func openJournal(f *fs.FS, n int, partial bool) (*Journal, error) {
 	ip, err := f.Journal(n)
 	if err != nil {
 		return nil, fmt.Errorf("open journal %d: %w", n, err)
 	}
 	g := f.Geometry()
 	blocks := ip.Size >> g.Shift
-	if blocks < 2 || blocks > 1<<31 || ip.Size != blocks<<g.Shift {
+	if blocks < 2 || blocks > 1<<31 || ip.Size != blocks<<g.Shift || partial && ip.Size > ondisk.MaxJournalMB<<20 {
 		return nil, fmt.Errorf("open journal %d: %w: invalid size of %d bytes", n, fs.ErrCorrupt, ip.Size)
 	}
 	j := &Journal{N: n, f: f, ip: ip, n: uint32(blocks)}
@@ -69,10 +77,13 @@ func Open(f *fs.FS, n int) (*Journal, error) {
 		if err == nil && (a == 0 || a >= f.Blocks()) {
 			err = fmt.Errorf("%w: journal block %d maps to invalid block %d", fs.ErrCorrupt, b, a)
 		}
+		if partial && errors.Is(err, fs.ErrCorrupt) {
+			continue
+		}
 		if err != nil {
 			return nil, fmt.Errorf("open journal %d: %w", n, err)
 		}
-		if k := len(j.runs); k > 0 && j.runs[k-1].addr+uint64(j.runs[k-1].n) == a {
+		if k := len(j.runs); k > 0 && j.runs[k-1].continuesWith(uint32(b), a) {
 			j.runs[k-1].n++
 			continue
 		}
@@ -89,6 +100,12 @@ func (j *Journal) Inode() *fs.Inode { return j.ip }
 
 // Addr returns the filesystem block that holds journal block b.
 func (j *Journal) Addr(b uint32) uint64 {
+	r := j.runAt(b)
+	return r.addr + uint64(b-r.jblk)
+}
+
+// runAt returns the last run that begins at or before journal block b, or else the first run.
+func (j *Journal) runAt(b uint32) run {
 	lo, hi := 0, len(j.runs)
 	for hi-lo > 1 {
 		if m := (lo + hi) / 2; j.runs[m].jblk <= b {
@@ -97,7 +114,7 @@ func (j *Journal) Addr(b uint32) uint64 {
 			hi = m
 		}
 	}
-	return j.runs[lo].addr + uint64(b-j.runs[lo].jblk)
+	return j.runs[lo]
 }
 
 func (j *Journal) next(b uint32, k uint32) uint32 {
@@ -271,6 +288,9 @@ func (j *Journal) each(h Head, f func(pos uint32, b []byte, ld *ondisk.LogDescri
 
 // read reads a journal block, bypassing the cache. The caller owns the returned slice.
 func (j *Journal) read(b uint32) ([]byte, error) {
+	if r := j.runAt(b); b < r.jblk || b-r.jblk >= r.n {
+		return nil, fmt.Errorf("%w: journal block %d is not mapped", ErrBroken, b)
+	}
 	p := make([]byte, j.f.Geometry().BlockSize)
 	return p, j.f.ReadBlocks(p, j.Addr(b))
 }

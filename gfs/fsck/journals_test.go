@@ -1,0 +1,123 @@
+package fsck_test
+
+import (
+	"encoding/binary"
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/blockhouse-san/blockhouse/gfs/disk"
+	"github.com/blockhouse-san/blockhouse/gfs/fs"
+	"github.com/blockhouse-san/blockhouse/gfs/gfstest"
+	"github.com/blockhouse-san/blockhouse/gfs/gfstest/populate"
+	"github.com/blockhouse-san/blockhouse/gfs/gfstest/powercut"
+	"github.com/blockhouse-san/blockhouse/gfs/journal"
+	"github.com/blockhouse-san/blockhouse/gfs/mkfs"
+	"github.com/blockhouse-san/blockhouse/gfs/ondisk"
+)
+
+func must[T any](v T, err error) func(*testing.T) T {
+	return func(t *testing.T) T {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+		return v
+	}
+}
+
+// unmapJournalBlock clears the pointer to one block of journal 0.
+func unmapJournalBlock(t *testing.T, d *disk.Overlay, block uint32) {
+	t.Helper()
+	f := must(fs.Open(d))(t)
+	per := uint32(f.Geometry().InPtrs)
+	dinode := must(f.Block(must(f.Journal(0))(t).Num.Addr))(t)
+	indirect := binary.BigEndian.Uint64(dinode[ondisk.DinodeSize+8*(block/per):])
+	edit(t, d, f, indirect, func(b []byte) { put64(b, ondisk.MetaHeaderSize+8*int(block%per), 0) })
+}
+
+// TestDirtyJournalWithADamagedMap checks that committed files survive if the damage has missed the log, and that
+// nothing is replayed from a log that is incomplete or whose head is uncertain.
+func TestDirtyJournalWithADamagedMap(t *testing.T) {
+	t.Parallel()
+	base := gfstest.Open(t, gfstest.Make(t, 64<<20, mkfs.Config{Journals: 2, JournalMB: 8}))
+	if err := populate.Late(base, 0, 20, 1700000000); err != nil {
+		t.Fatal(err)
+	}
+	j := must(journal.Open(must(fs.Open(base))(t), 0))(t)
+	head := must(j.Head())(t)
+	for name, c := range map[string]struct {
+		block    uint32
+		replayed bool
+	}{
+		"outside the log": {head.Blkno + 2, true},
+		"in the log":      {head.Blkno - 1, false},
+		"the head":        {head.Blkno, false},
+		"after the head":  {head.Blkno + 1, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			d := disk.NewOverlay(base)
+			unmapJournalBlock(t, d, c.block%j.Blocks())
+			saved, lines, bad := repairOf(t, d)
+			if bad != "" {
+				t.Fatal(bad)
+			}
+			late, report := 0, strings.Join(lines, "\n")
+			for _, file := range saved {
+				if strings.HasPrefix(file.Names[0], "/late/") {
+					late++
+				}
+			}
+			if late != map[bool]int{true: 20}[c.replayed] || strings.Contains(report, "discarding") == c.replayed {
+				t.Errorf("%d files of the log exist, and the report is:\n%s", late, report)
+			}
+		})
+	}
+}
+
+// TestPowerCutWithoutAJournal interrupts a repair that cannot use the only journal. The entry for lost+found does not fit
+// into the root's dinode, so all of its entries move to a new leaf.
+func TestPowerCutWithoutAJournal(t *testing.T) {
+	t.Parallel()
+	base := gfstest.Open(t, gfstest.Make(t, 64<<20, mkfs.Config{Journals: 1, JournalMB: 8}))
+	f := must(fs.Open(base))(t)
+	tx := must(f.Begin())(t)
+	root := must(fs.ReadInode(tx, f.Super.Root.Addr))(t)
+	const entry = 48 // the size of an entry with a name of up to 8 bytes
+	files := (f.Geometry().BlockSize-ondisk.DinodeSize)/entry - 2
+	formal := must(tx.NextInum(uint64(files) + 1))(t)
+	for i := range files + 1 {
+		num := ondisk.Inum{Formal: formal + uint64(i), Addr: must(tx.Alloc(true))(t)}
+		ip := must(fs.NewInode(tx, num, ondisk.ModeRegular|0o644, 0, ondisk.Inum{}, 1700000000))(t)
+		must(ip.WriteAt([]byte("data"), 0))(t)
+		err := ip.Put()
+		if err == nil && i < files { // the last file is an orphan
+			err = root.AddEntry(fmt.Sprint("f", i), num, ondisk.DTRegular)
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	if err := journal.Commit(base, tx, 0); err != nil {
+		t.Fatal(err)
+	}
+	had, hurt := filesOf(t, base), disk.NewOverlay(base)
+	unmapJournalBlock(t, hurt, 100)
+
+	rec := powercut.New(hurt)
+	whole, _, bad := repairOf(t, rec)
+	if after := must(fs.ReadInode(must(fs.Open(rec))(t), root.Num.Addr))(t); bad != "" || root.Blocks > 1 || after.Blocks == 1 {
+		t.Fatalf("the root had %d blocks and has %d; %s", root.Blocks, after.Blocks, bad)
+	}
+	if err := rec.Each(1, maxCuts, func(cut string, d *disk.Overlay) {
+		if strings.Contains(cut, "random subset") { // without a journal, nothing protects a block against a torn write
+			return
+		}
+		saved, lines, bad := repairOf(t, d)
+		if lost := had.Lost(saved, whole); bad != "" || len(lost) > 0 {
+			t.Errorf("%s: %s; lost, %s\nwe said, %s", cut, bad, some(lost), some(lines))
+		}
+	}); err != nil {
+		t.Fatal(err)
+	}
+}
