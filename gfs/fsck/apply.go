@@ -13,7 +13,8 @@ import (
 
 // replayFirst replays the dirty journals of failed nodes directly on the device, as the kernel
 // would at the next mount, and returns how many it replayed. It skips anything that is damaged and
-// leaves it to the passes, which work in memory.
+// leaves it to the passes, which work in memory. It also salvages the journals that cannot be opened,
+// because the repair overwrites their logs. The passes count and report those.
 func replayFirst(dev journal.Device) (int, error) {
 	f, err := fs.Open(dev)
 	if err != nil {
@@ -28,9 +29,11 @@ func replayFirst(dev journal.Device) (int, error) {
 	}
 
 	dirty := 0
+	var unopened []int
 	for i := range n {
 		j, err := journal.Open(f, i)
 		if err != nil {
+			unopened = append(unopened, i)
 			continue
 		}
 		h, err := j.Head()
@@ -48,6 +51,12 @@ func replayFirst(dev journal.Device) (int, error) {
 		}
 		dirty++
 	}
+	// These go last, because another journal may hold an interrupted repair that replaces them.
+	for _, i := range unopened {
+		if _, err := journal.Salvage(dev, f, i); err != nil && !damaged(err) {
+			return dirty, fmt.Errorf("replay journal %d: %w", i, err)
+		}
+	}
 	return dirty, nil
 }
 
@@ -57,7 +66,9 @@ func replayFirst(dev journal.Device) (int, error) {
 // After a crash during apply, the filesystem is either unchanged or fully repaired once the journal
 // has been replayed. The repair may have to be repeated in only two cases: it fits neither in a
 // journal nor in the free space, or the filesystem has no usable journal.
-func apply(dev *source, o *disk.Overlay, g ondisk.Geometry) error {
+//
+// replaced has the dinodes of the journals that the repair clears or recreates.
+func apply(dev *source, o *disk.Overlay, g ondisk.Geometry, replaced []uint64) error {
 	cs, err := changes(o, g)
 	if err != nil || len(cs) == 0 {
 		return err
@@ -93,7 +104,7 @@ func apply(dev *source, o *disk.Overlay, g ondisk.Geometry) error {
 		return err // a read error does not justify an unjournaled write
 	}
 	if j == nil {
-		return direct(dev, g, fresh, others, heads)
+		return direct(dev, o, g, replaced, fresh, others, heads)
 	}
 	err = j.Put(dev, fresh, slices.Concat(others, heads))
 	if !errors.Is(err, journal.ErrTooBig) {
@@ -210,9 +221,20 @@ func putFlush(dev journal.Device, g ondisk.Geometry, cs []fs.Change) error {
 }
 
 // direct writes blocks without a journal. The new blocks (fresh) are durable before anything refers to
-// them, and the resource group blocks (heads) go last.
-func direct(dev journal.Device, g ondisk.Geometry, fresh, others, heads []fs.Change) error {
-	for _, part := range [][]fs.Change{fresh, others, heads} {
+// them, and the resource group blocks (heads) go last. The dinodes of the replaced journals are empty
+// meanwhile, because an old header in a partly overwritten log would pass for its head.
+func direct(dev journal.Device, o *disk.Overlay, g ondisk.Geometry, replaced []uint64, fresh, others, heads []fs.Change) error {
+	var emptied []fs.Change
+	for _, addr := range replaced {
+		final := make([]byte, g.BlockSize)
+		if _, err := o.ReadAt(final, int64(addr<<g.Shift)); err != nil {
+			return fmt.Errorf("read block %d: %w", addr, err)
+		}
+		emptied = append(emptied, fs.Change{Addr: addr, Data: make([]byte, g.BlockSize)})
+		heads = append(heads, fs.Change{Addr: addr, Data: final})
+	}
+	isReplaced := func(c fs.Change) bool { return slices.Contains(replaced, c.Addr) }
+	for _, part := range [][]fs.Change{emptied, slices.DeleteFunc(fresh, isReplaced), slices.DeleteFunc(others, isReplaced), heads} {
 		if err := putFlush(dev, g, part); err != nil {
 			return err
 		}

@@ -106,6 +106,8 @@ type checker struct {
 	missing       map[int]bool      // journals to be recreated
 	broken        map[int]bool      // journals to be cleared
 	drop          map[uint64]bool   // dinodes of the journals to be recreated
+	replaced      []uint64          // readable dinodes of the journals to be recreated or cleared
+	journalMB     int               // size of such a journal, if its dinode is plausible
 	clones        []clone
 	maxIno        uint64
 	missingBlocks uint64 // filesystem blocks beyond the end of the device
@@ -183,7 +185,7 @@ func Check(ctx context.Context, dev journal.Device, cfg Config) (Result, error) 
 		return c.res, context.Cause(ctx)
 	}
 	c.cfg.Info("writing the repairs to the device")
-	if err := apply(src, mem, c.g); err != nil {
+	if err := apply(src, mem, c.g, c.replaced); err != nil {
 		return c.res, fmt.Errorf("write repairs: %w", err)
 	}
 	return c.res, c.unblockMounts(src)
@@ -321,6 +323,12 @@ func (c *checker) checkJournals() error {
 // opened gets clean headers later, once the check has confirmed that no other inode owns its
 // blocks. Any other journal is recreated.
 func (c *checker) clearJournal(i int, reason error) error {
+	if ip, err := c.f.Journal(i); err == nil {
+		c.replaced = append(c.replaced, ip.Num.Addr)
+		if blocks := ip.Size >> c.g.Shift; blocks < ip.Blocks && ip.Blocks < blocks+blocks/8 {
+			c.journalMB = int(ip.Size >> 20)
+		}
+	}
 	_, err := journal.Open(c.f, i)
 	switch {
 	case damaged(err):
@@ -337,8 +345,8 @@ func (c *checker) clearJournal(i int, reason error) error {
 	return nil
 }
 
-// salvageJournal replays the log of a journal that cannot be opened, if the damage has missed the log,
-// and has the journal recreated.
+// salvageJournal replays the log of a journal that cannot be opened, if journal.Salvage can, and has
+// the journal recreated.
 func (c *checker) salvageJournal(i int, reason error) error {
 	loss := ""
 	switch dirty, err := journal.Salvage(c.dev, c.f, i); {
@@ -484,7 +492,7 @@ func (c *checker) rebuildJournals() error {
 	if len(c.missing) == 0 {
 		return nil
 	}
-	mb := 0
+	mb := c.journalMB
 	for i := range c.journals {
 		if ip, err := c.f.Journal(i); err == nil && !c.missing[i] {
 			mb = int(ip.Size >> 20)

@@ -3,12 +3,14 @@ package fsck_test
 import (
 	"encoding/binary"
 	"fmt"
+	"maps"
 	"strings"
 	"testing"
 
 	"github.com/blockhouse-san/blockhouse/gfs/disk"
 	"github.com/blockhouse-san/blockhouse/gfs/fs"
 	"github.com/blockhouse-san/blockhouse/gfs/gfstest"
+	"github.com/blockhouse-san/blockhouse/gfs/gfstest/census"
 	"github.com/blockhouse-san/blockhouse/gfs/gfstest/populate"
 	"github.com/blockhouse-san/blockhouse/gfs/gfstest/powercut"
 	"github.com/blockhouse-san/blockhouse/gfs/journal"
@@ -46,18 +48,24 @@ func TestDirtyJournalWithADamagedMap(t *testing.T) {
 	}
 	j := must(journal.Open(must(fs.Open(base))(t), 0))(t)
 	head := must(j.Head())(t)
+	unmap := func(block uint32) func(*testing.T, *disk.Overlay) {
+		return func(t *testing.T, d *disk.Overlay) { unmapJournalBlock(t, d, block) }
+	}
 	for name, c := range map[string]struct {
-		block    uint32
+		damage   func(*testing.T, *disk.Overlay)
 		replayed bool
 	}{
-		"outside the log": {head.Blkno + 2, true},
-		"in the log":      {head.Blkno - 1, false},
-		"the head":        {head.Blkno, false},
-		"after the head":  {head.Blkno + 1, false},
+		"outside the log": {unmap(head.Blkno + 2), true},
+		"in the log":      {unmap(head.Blkno - 1), false},
+		"the head":        {unmap(head.Blkno), false},
+		"after the head":  {unmap(head.Blkno + 1), false},
+		"an indirect block beyond the device": {func(t *testing.T, d *disk.Overlay) {
+			edit(t, d, must(fs.Open(d))(t), j.Inode().Num.Addr, func(b []byte) { put64(b, ondisk.DinodeSize+8*2, 1<<45) })
+		}, true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			d := disk.NewOverlay(base)
-			unmapJournalBlock(t, d, c.block%j.Blocks())
+			c.damage(t, d)
 			saved, lines, bad := repairOf(t, d)
 			if bad != "" {
 				t.Fatal(bad)
@@ -75,49 +83,68 @@ func TestDirtyJournalWithADamagedMap(t *testing.T) {
 	}
 }
 
-// TestPowerCutWithoutAJournal interrupts a repair that cannot use the only journal. The entry for lost+found does not fit
-// into the root's dinode, so all of its entries move to a new leaf.
-func TestPowerCutWithoutAJournal(t *testing.T) {
-	t.Parallel()
-	base := gfstest.Open(t, gfstest.Make(t, 64<<20, mkfs.Config{Journals: 1, JournalMB: 8}))
-	f := must(fs.Open(base))(t)
+// fillRoot fills the root's dinode with entries and adds an orphan. The entry for lost+found then moves all entries to a leaf.
+func fillRoot(t *testing.T, d journal.Device) {
+	t.Helper()
+	f := must(fs.Open(d))(t)
 	tx := must(f.Begin())(t)
 	root := must(fs.ReadInode(tx, f.Super.Root.Addr))(t)
 	const entry = 48 // the size of an entry with a name of up to 8 bytes
-	files := (f.Geometry().BlockSize-ondisk.DinodeSize)/entry - 2
+	files := (f.Geometry().BlockSize-ondisk.DinodeSize)/entry - int(root.Entries)
 	formal := must(tx.NextInum(uint64(files) + 1))(t)
 	for i := range files + 1 {
 		num := ondisk.Inum{Formal: formal + uint64(i), Addr: must(tx.Alloc(true))(t)}
 		ip := must(fs.NewInode(tx, num, ondisk.ModeRegular|0o644, 0, ondisk.Inum{}, 1700000000))(t)
 		must(ip.WriteAt([]byte("data"), 0))(t)
 		err := ip.Put()
-		if err == nil && i < files { // the last file is an orphan
+		if err == nil && i < files {
 			err = root.AddEntry(fmt.Sprint("f", i), num, ondisk.DTRegular)
 		}
 		if err != nil {
 			t.Fatal(err)
 		}
 	}
-	if err := journal.Commit(base, tx, 0); err != nil {
-		t.Fatal(err)
+	if err := journal.Commit(d, tx, 0); err != nil || root.Blocks > 1 {
+		t.Fatalf("the root has %d blocks: %v", root.Blocks, err)
 	}
-	had, hurt := filesOf(t, base), disk.NewOverlay(base)
-	unmapJournalBlock(t, hurt, 100)
+}
 
-	rec := powercut.New(hurt)
-	whole, _, bad := repairOf(t, rec)
-	if after := must(fs.ReadInode(must(fs.Open(rec))(t), root.Num.Addr))(t); bad != "" || root.Blocks > 1 || after.Blocks == 1 {
-		t.Fatalf("the root had %d blocks and has %d; %s", root.Blocks, after.Blocks, bad)
-	}
-	if err := rec.Each(1, maxCuts, func(cut string, d *disk.Overlay) {
-		if strings.Contains(cut, "random subset") { // without a journal, nothing protects a block against a torn write
-			return
-		}
-		saved, lines, bad := repairOf(t, d)
-		if lost := had.Lost(saved, whole); bad != "" || len(lost) > 0 {
-			t.Errorf("%s: %s; lost, %s\nwe said, %s", cut, bad, some(lost), some(lines))
-		}
-	}); err != nil {
-		t.Fatal(err)
+// TestPowerCutWithoutAJournal interrupts a repair that replaces the only journal. The journal is larger than the smallest one.
+func TestPowerCutWithoutAJournal(t *testing.T) {
+	t.Parallel()
+	const journalMB = 9
+	for name, prepare := range map[string]func(*testing.T, journal.Device){
+		"a directory grows": fillRoot,
+		"the journal is dirty": func(t *testing.T, d journal.Device) {
+			if err := populate.Late(d, 0, 20, 1700000000); err != nil {
+				t.Fatal(err)
+			}
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			hurt := disk.NewOverlay(gfstest.Open(t, gfstest.Make(t, 64<<20, mkfs.Config{Journals: 1, JournalMB: journalMB})))
+			prepare(t, hurt)
+			unmapJournalBlock(t, hurt, 1000)
+
+			rec := powercut.New(hurt)
+			whole, _, bad := repairOf(t, rec)
+			size := must(must(fs.Open(rec))(t).Journal(0))(t).Size
+			if bad != "" || len(whole) < 20 || size != journalMB<<20 {
+				t.Fatalf("%d files and a journal of %d bytes; %s", len(whole), size, bad)
+			}
+			maps.DeleteFunc(whole, func(_ uint64, f *census.File) bool { return strings.HasPrefix(f.Names[0], "/lost+found") })
+			if err := rec.Each(1, 6, func(cut string, d *disk.Overlay) {
+				if strings.Contains(cut, "random subset") { // without a journal, nothing protects a block against a torn write
+					return
+				}
+				saved, lines, bad := repairOf(t, d)
+				if lost := whole.Lost(saved, nil); bad != "" || len(lost) > 0 {
+					t.Errorf("%s: %s; lost, %s\nwe said, %s", cut, bad, some(lost), some(lines))
+				}
+			}); err != nil {
+				t.Fatal(err)
+			}
+		})
 	}
 }

@@ -77,7 +77,7 @@ func openJournal(f *fs.FS, n int, partial bool) (*Journal, error) {
 		if err == nil && (a == 0 || a >= f.Blocks()) {
 			err = fmt.Errorf("%w: journal block %d maps to invalid block %d", fs.ErrCorrupt, b, a)
 		}
-		if partial && errors.Is(err, fs.ErrCorrupt) {
+		if partial && (errors.Is(err, fs.ErrCorrupt) || errors.Is(err, fs.ErrRange)) {
 			continue
 		}
 		if err != nil {

@@ -8,8 +8,8 @@ import (
 )
 
 // Salvage replays journal n although its block map is damaged, and reports whether it was dirty. It writes nothing
-// unless the whole log and the blocks that follow the head can still be found. It neither flushes nor marks the
-// journal clean, so the caller must replace the journal.
+// unless the whole log and the blocks that follow the head can still be found. It does not mark the journal
+// clean, so the caller must replace the journal before it changes anything else.
 func Salvage(dev Device, f *fs.FS, n int) (dirty bool, err error) {
 	j, err := openJournal(f, n, true)
 	if err != nil {
@@ -26,8 +26,13 @@ func Salvage(dev Device, f *fs.FS, n int) (dirty bool, err error) {
 		return true, err
 	}
 	defer f.Drop()
-	_, err = j.Replay(h, func(addr uint64, data []byte) error { return put(dev, f.Geometry(), addr, data) })
-	return true, err
+	if _, err := j.Replay(h, func(addr uint64, data []byte) error { return put(dev, f.Geometry(), addr, data) }); err != nil {
+		return true, err
+	}
+	if err := dev.Flush(); err != nil {
+		return true, fmt.Errorf("flush after replay of journal %d: %w", n, err)
+	}
+	return true, nil
 }
 
 // confirmHead returns an error if a newer header than h may be among the unmapped blocks. A replay up to h would then
