@@ -220,24 +220,50 @@ func putFlush(dev journal.Device, g ondisk.Geometry, cs []fs.Change) error {
 	return nil
 }
 
-// direct writes blocks without a journal. The new blocks (fresh) are durable before anything refers to
-// them, and the resource group blocks (heads) go last. The dinodes of the replaced journals are empty
+// direct writes blocks without a journal. The blocks that were free (fresh) are durable before anything
+// refers to them, and the resource group blocks (heads) go last. The replaced journals have no pointers
 // meanwhile, because an old header in a partly overwritten log would pass for its head.
 func direct(dev journal.Device, o *disk.Overlay, g ondisk.Geometry, replaced []uint64, fresh, others, heads []fs.Change) error {
 	var emptied []fs.Change
 	for _, addr := range replaced {
-		final := make([]byte, g.BlockSize)
-		if _, err := o.ReadAt(final, int64(addr<<g.Shift)); err != nil {
+		old := make([]byte, g.BlockSize)
+		if _, err := dev.ReadAt(old[:ondisk.DinodeSize], int64(addr<<g.Shift)); err != nil {
 			return fmt.Errorf("read block %d: %w", addr, err)
 		}
-		emptied = append(emptied, fs.Change{Addr: addr, Data: make([]byte, g.BlockSize)})
-		heads = append(heads, fs.Change{Addr: addr, Data: final})
+		emptied = append(emptied, fs.Change{Addr: addr, Data: old})
+		isThis := func(c fs.Change) bool { return c.Addr == addr }
+		switch i := slices.IndexFunc(others, isThis); {
+		case isJournal(o, addr):
+			final := make([]byte, g.BlockSize)
+			if _, err := o.ReadAt(final, int64(addr<<g.Shift)); err != nil {
+				return fmt.Errorf("read block %d: %w", addr, err)
+			}
+			fresh, others = slices.DeleteFunc(fresh, isThis), slices.DeleteFunc(others, isThis)
+			heads = append(heads, fs.Change{Addr: addr, Data: final})
+		case i >= 0: // the repair has given the block to a file
+			fresh = append(fresh, others[i])
+			others = slices.Delete(others, i, i+1)
+		}
 	}
-	isReplaced := func(c fs.Change) bool { return slices.Contains(replaced, c.Addr) }
-	for _, part := range [][]fs.Change{emptied, slices.DeleteFunc(fresh, isReplaced), slices.DeleteFunc(others, isReplaced), heads} {
+	for _, part := range [][]fs.Change{emptied, fresh, others, heads} {
 		if err := putFlush(dev, g, part); err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+// isJournal reports whether the dinode of a journal is at addr.
+func isJournal(dev fs.Reader, addr uint64) bool {
+	f, err := fs.Open(dev)
+	if err != nil {
+		return false
+	}
+	n, _ := f.Journals() // an unreadable index has none
+	for i := range n {
+		if ip, err := f.Journal(i); err == nil && ip.Num.Addr == addr {
+			return true
+		}
+	}
+	return false
 }

@@ -506,6 +506,9 @@ func (c *checker) rebuildJournals() error {
 			continue
 		}
 		used, dinodes, err := grow.Restore(c.dev, c.f, i, mb, 1, c.cfg.Now, false)
+		if errors.Is(err, fs.ErrNoSpace) && mb > ondisk.MinJournalMB {
+			used, dinodes, err = grow.Restore(c.dev, c.f, i, ondisk.MinJournalMB, 1, c.cfg.Now, false)
+		}
 		if errors.Is(err, fs.ErrNoSpace) {
 			c.unrepairable("Not enough free space to recreate journal %d", i)
 			continue

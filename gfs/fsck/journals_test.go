@@ -2,13 +2,16 @@ package fsck_test
 
 import (
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"maps"
 	"strings"
+	"syscall"
 	"testing"
 
 	"github.com/blockhouse-san/blockhouse/gfs/disk"
 	"github.com/blockhouse-san/blockhouse/gfs/fs"
+	"github.com/blockhouse-san/blockhouse/gfs/fsck"
 	"github.com/blockhouse-san/blockhouse/gfs/gfstest"
 	"github.com/blockhouse-san/blockhouse/gfs/gfstest/census"
 	"github.com/blockhouse-san/blockhouse/gfs/gfstest/populate"
@@ -146,5 +149,28 @@ func TestPowerCutWithoutAJournal(t *testing.T) {
 				t.Fatal(err)
 			}
 		})
+	}
+}
+
+// failingOnce fails its first write.
+type failingOnce struct {
+	journal.Device
+	failed bool
+}
+
+func (d *failingOnce) WriteAt(p []byte, off int64) (int, error) {
+	if !d.failed {
+		d.failed = true
+		return 0, syscall.ENOSPC
+	}
+	return d.Device.WriteAt(p, off)
+}
+
+// TestWriteErrorEndsTheReplay checks that a failed write does not count as a damaged journal.
+func TestWriteErrorEndsTheReplay(t *testing.T) {
+	t.Parallel()
+	d := disk.NewOverlay(gfstest.Open(t, gfstest.Load(t, gfstest.Dirty4096)))
+	if _, err := fsck.Check(t.Context(), &failingOnce{Device: d}, fsck.Config{Repair: true}); !errors.Is(err, syscall.ENOSPC) || d.Pages() > 0 {
+		t.Errorf("error %v, and %d pages are written", err, d.Pages())
 	}
 }
