@@ -135,15 +135,15 @@ func TestRandomWritesOverALargeVolume(t *testing.T) {
 		t.Setenv("TMPDIR", dir) // fast storage for the logs allows more writes
 	}
 	during := cmp.Or(testproc.Duration(t), time.Duration(testproc.Count(t, 5))*time.Second)
-	var o core.Options
+	target := 0 // any other value also replaces the production limits that follow from it
 	if !testproc.Selected(t, testproc.Soak) {
-		o.Extents = 16
+		target = 16
 	}
-	o = o.WithDefaults()
+	o := core.Options{Extents: target}.WithDefaults()
 
 	names := []string{"a", "b", "c"}
 	l := newLab(t, vast, names...)
-	l.opts = func(v *Options) { v.extents = o.Extents }
+	l.opts = func(v *Options) { v.extents = target }
 	stores := map[string]*sparse{}
 	for _, n := range names {
 		stores[n] = &sparse{numbers: make([]atomic.Uint32, places)}
