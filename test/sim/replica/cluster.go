@@ -512,6 +512,9 @@ func (c *cluster) dial(a, b *node) {
 	})
 }
 
+// userTimeout is the shortest TCP_USER_TIMEOUT of a real stream.
+const userTimeout = 1500 * time.Millisecond
+
 // watch closes a stream whose link has been down for too long.
 func (c *cluster) watch(k *conn) {
 	since := time.Duration(-1)
@@ -529,6 +532,9 @@ func (c *cluster) watch(k *conn) {
 			}
 		} else if since < 0 {
 			since = c.now
+		}
+		if k.jammed != [2]bool{} {
+			patience = max(patience, userTimeout) // an earlier end of only one stream would be a second fault
 		}
 		if since >= 0 && c.now-since > patience {
 			for i, up := range k.up {
