@@ -223,7 +223,7 @@ func putFlush(dev journal.Device, g ondisk.Geometry, cs []fs.Change) error {
 // direct writes blocks without a journal. The blocks that were free (fresh) are durable before anything
 // refers to them, and the resource group blocks (heads) go last. The replaced journals have no pointers
 // meanwhile, because an old header in a partly overwritten log would pass for its head.
-func direct(dev journal.Device, o *disk.Overlay, g ondisk.Geometry, replaced []uint64, fresh, others, heads []fs.Change) error {
+func direct(dev *source, o *disk.Overlay, g ondisk.Geometry, replaced []uint64, fresh, others, heads []fs.Change) error {
 	var emptied []fs.Change
 	for _, addr := range replaced {
 		old := make([]byte, g.BlockSize)
@@ -244,6 +244,9 @@ func direct(dev journal.Device, o *disk.Overlay, g ondisk.Geometry, replaced []u
 			fresh = append(fresh, others[i])
 			others = slices.Delete(others, i, i+1)
 		}
+	}
+	if err := dev.failed(); err != nil {
+		return err // isJournal may have missed a journal
 	}
 	for _, part := range [][]fs.Change{emptied, fresh, others, heads} {
 		if err := putFlush(dev, g, part); err != nil {

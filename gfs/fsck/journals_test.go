@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"strings"
+	"sync/atomic"
 	"syscall"
 	"testing"
 
@@ -172,5 +173,32 @@ func TestWriteErrorEndsTheReplay(t *testing.T) {
 	d := disk.NewOverlay(gfstest.Open(t, gfstest.Load(t, gfstest.Dirty4096)))
 	if _, err := fsck.Check(t.Context(), &failingOnce{Device: d}, fsck.Config{Repair: true}); !errors.Is(err, syscall.ENOSPC) || d.Pages() > 0 {
 		t.Errorf("error %v, and %d pages are written", err, d.Pages())
+	}
+}
+
+// TestReadErrorKeepsTheOnlyJournal checks that a repair that clears the journal writes nothing after a failed read.
+func TestReadErrorKeepsTheOnlyJournal(t *testing.T) {
+	t.Parallel()
+	hurt := disk.NewOverlay(gfstest.Open(t, gfstest.Make(t, 64<<20, mkfs.Config{Journals: 1, JournalMB: 8})))
+	if err := populate.Late(hurt, 0, 20, 1700000000); err != nil {
+		t.Fatal(err)
+	}
+	f := must(fs.Open(hurt))(t)
+	j := must(journal.Open(f, 0))(t)
+	edit(t, hurt, f, j.Addr(must(j.Head())(t).Tail), func(b []byte) { clear(b) })
+	index := int64(sysfile(t, f, "jindex").Num.Addr)
+	for reads := int32(0); ; reads++ {
+		d := failingDevice{disk.NewOverlay(hurt), index << 12, (index + 1) << 12, &atomic.Int32{}}
+		d.left.Store(reads)
+		res, err := fsck.Check(t.Context(), d, fsck.Config{Repair: true})
+		if d.left.Load() >= 0 { // no read has failed
+			if err != nil || res.Problems == 0 {
+				t.Errorf("%+v, %v", res, err)
+			}
+			return
+		}
+		if !errors.Is(err, syscall.EIO) || d.Pages() > 0 {
+			t.Fatalf("after %d reads: %v, and %d pages are written", reads, err, d.Pages())
+		}
 	}
 }

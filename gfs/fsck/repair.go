@@ -324,8 +324,9 @@ func (c *checker) lostFound() error {
 	if err != nil {
 		return err
 	}
+	const noRoom = "Not enough free space for lost+found: %d inodes remain without a directory entry"
 	if lf == nil {
-		c.unrepairable("Not enough free space for lost+found: %d inodes remain without a directory entry", len(lost))
+		c.unrepairable(noRoom, len(lost))
 		return nil
 	}
 	for len(lost) > 0 {
@@ -353,22 +354,23 @@ func (c *checker) lostFound() error {
 				name += fmt.Sprintf("_%d", ip.formal)
 			}
 			c.problem("Inode %d has no directory entry: linking it as %s/%s", ip.addr, lfName, name)
-			if err := d.AddEntry(name, ondisk.Inum{Formal: ip.formal, Addr: ip.addr}, ip.typ); err != nil {
+			if err := d.AddEntry(name, ondisk.Inum{Formal: ip.formal, Addr: ip.addr}, ip.typ); errors.Is(err, fs.ErrNoSpace) {
+				c.unrepairable(noRoom, len(lost))
+				return nil
+			} else if err != nil {
 				return err
-			}
-			ip.found++
-			if ip.dir {
-				ip.parent = lf.addr
-				lf.found++
 			}
 		}
 		if err := c.writeInPlace(tx); err != nil {
 			return err
 		}
 		for _, ip := range lost[:k] {
+			ip.found++
 			if !ip.dir {
 				continue
 			}
+			ip.parent = lf.addr
+			lf.found++
 			d, err := fs.ReadInode(c.f, ip.addr)
 			if err != nil {
 				return err
