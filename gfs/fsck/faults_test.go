@@ -1,9 +1,11 @@
 package fsck_test
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"math/rand/v2"
 	"os"
 	"os/exec"
@@ -248,16 +250,38 @@ func TestNoWorseThanPeer(t *testing.T) {
 	}
 }
 
+// withoutTwins returns the files, except those whose dinode has been overwritten with that of another file with the same
+// content. fsck.gfs2 keeps such a copy under the lost file's name, which is right only by chance.
+func (u *populatedFS) withoutTwins(t *testing.T, d *disk.Overlay) census.Census {
+	t.Helper()
+	read := func(addr uint64) []byte {
+		b := make([]byte, u.blockSize)
+		must(d.ReadAt(b, int64(addr)*int64(u.blockSize)))(t)
+		return b
+	}
+	files := maps.Clone(u.files)
+	maps.DeleteFunc(files, func(addr uint64, file *census.File) bool {
+		var di ondisk.Dinode
+		b := read(addr)
+		if di.Decode(b) != nil || di.Num.Addr == addr {
+			return false
+		}
+		twin := u.files[di.Num.Addr]
+		return twin != nil && twin.Sum == file.Sum && bytes.Equal(b, read(di.Num.Addr))
+	})
+	return files
+}
+
 // compareRepair compares a repair with that of fsck.gfs2.
 func (u *populatedFS) compareRepair(t *testing.T, seed uint64) {
 	t.Helper()
 	d, what := u.corrupt(t, seed)
-	theirs := u.onDisk(t, d)
+	theirs, recoverable := u.onDisk(t, d), u.withoutTwins(t, d)
 	saved, lines, bad := repairOf(t, d)
 	if bad != "" {
 		t.Errorf("%s: %s", what, bad)
 	}
-	if lost := u.files.Lost(saved, repairWithFsckGFS2(t, theirs)); len(lost) > 0 {
+	if lost := recoverable.Lost(saved, repairWithFsckGFS2(t, theirs)); len(lost) > 0 {
 		t.Errorf("%s: fsck.gfs2 saves more than we do, %s", what, some(lost))
 	}
 	ours := u.onDisk(t, d)
