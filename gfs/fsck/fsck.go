@@ -301,8 +301,7 @@ func (c *checker) checkJournals() error {
 		_, dirty, err := journal.Recover(c.dev, c.f, i)
 		switch {
 		case err == nil && dirty:
-			c.res.Replayed++
-			c.cfg.Info(fmt.Sprintf("journal %d replayed", i))
+			c.noteReplay(i)
 		case err == nil:
 		case damaged(err):
 			if err := c.clearJournal(i, err); err != nil {
@@ -317,6 +316,12 @@ func (c *checker) checkJournals() error {
 		return err
 	}
 	return c.loadRindex()
+}
+
+// noteReplay counts and reports the complete replay of journal i.
+func (c *checker) noteReplay(i int) {
+	c.res.Replayed++
+	c.cfg.Info(fmt.Sprintf("journal %d replayed", i))
 }
 
 // clearJournal handles a journal whose recovery failed with the error reason. A journal that can be
@@ -355,8 +360,7 @@ func (c *checker) salvageJournal(i int, reason error) error {
 	case err != nil:
 		return err
 	case dirty:
-		c.res.Replayed++
-		c.cfg.Info(fmt.Sprintf("journal %d replayed", i))
+		c.noteReplay(i)
 	}
 	c.problem("Journal %d is missing or damaged (%v): recreating it%s", i, reason, loss)
 	c.missing[i] = true

@@ -52,6 +52,9 @@ type run struct {
 	n    uint32
 }
 
+// addrOf returns the filesystem block that holds journal block b of the run.
+func (r run) addrOf(b uint32) uint64 { return r.addr + uint64(b-r.jblk) }
+
 // continuesWith reports whether journal block b, at the address addr, directly follows the run.
 func (r run) continuesWith(b uint32, addr uint64) bool {
 	return r.jblk+r.n == b && r.addr+uint64(r.n) == addr
@@ -99,10 +102,7 @@ func (j *Journal) Blocks() uint32 { return j.n }
 func (j *Journal) Inode() *fs.Inode { return j.ip }
 
 // Addr returns the filesystem block that holds journal block b.
-func (j *Journal) Addr(b uint32) uint64 {
-	r := j.runAt(b)
-	return r.addr + uint64(b-r.jblk)
-}
+func (j *Journal) Addr(b uint32) uint64 { return j.runAt(b).addrOf(b) }
 
 // runAt returns the last run that begins at or before journal block b, or else the first run.
 func (j *Journal) runAt(b uint32) run {
@@ -251,6 +251,19 @@ func (j *Journal) Replay(h Head, apply func(addr uint64, data []byte) error) (St
 	return st, err
 }
 
+// replayTo writes the blocks of the log in place, and flushes them.
+func (j *Journal) replayTo(dev Device, h Head) (Stats, error) {
+	g := j.f.Geometry()
+	st, err := j.Replay(h, func(addr uint64, data []byte) error { return put(dev, g, addr, data) })
+	if err != nil {
+		return st, err
+	}
+	if err := dev.Flush(); err != nil {
+		return st, fmt.Errorf("flush after replay of journal %d: %w", j.N, err)
+	}
+	return st, nil
+}
+
 // each calls f for every descriptor between tail and head.
 func (j *Journal) each(h Head, f func(pos uint32, b []byte, ld *ondisk.LogDescriptor) error) error {
 	end := uint32((uint64(h.Blkno) + uint64(j.n) - uint64(h.Tail)) % uint64(j.n))
@@ -288,11 +301,12 @@ func (j *Journal) each(h Head, f func(pos uint32, b []byte, ld *ondisk.LogDescri
 
 // read reads a journal block, bypassing the cache. The caller owns the returned slice.
 func (j *Journal) read(b uint32) ([]byte, error) {
-	if r := j.runAt(b); b < r.jblk || b-r.jblk >= r.n {
+	r := j.runAt(b)
+	if b < r.jblk || b-r.jblk >= r.n {
 		return nil, fmt.Errorf("%w: journal block %d is not mapped", ErrBroken, b)
 	}
 	p := make([]byte, j.f.Geometry().BlockSize)
-	return p, j.f.ReadBlocks(p, j.Addr(b))
+	return p, j.f.ReadBlocks(p, r.addrOf(b))
 }
 
 // header writes a log header as journal block b.
@@ -384,12 +398,9 @@ func Recover(dev Device, f *fs.FS, n int) (Stats, bool, error) {
 		return Stats{}, false, err
 	}
 	g := f.Geometry()
-	st, err := j.Replay(h, func(addr uint64, d []byte) error { return put(dev, g, addr, d) })
+	st, err := j.replayTo(dev, h)
 	if err != nil {
 		return st, true, err
-	}
-	if err := dev.Flush(); err != nil {
-		return st, true, fmt.Errorf("flush after replay of journal %d: %w", n, err)
 	}
 	f.Drop()
 	fold, err := foldStatfs(f, n, h)

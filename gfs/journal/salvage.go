@@ -26,13 +26,8 @@ func Salvage(dev Device, f *fs.FS, n int) (dirty bool, err error) {
 		return true, err
 	}
 	defer f.Drop()
-	if _, err := j.Replay(h, func(addr uint64, data []byte) error { return put(dev, f.Geometry(), addr, data) }); err != nil {
-		return true, err
-	}
-	if err := dev.Flush(); err != nil {
-		return true, fmt.Errorf("flush after replay of journal %d: %w", n, err)
-	}
-	return true, nil
+	_, err = j.replayTo(dev, h)
+	return true, err
 }
 
 // confirmHead returns an error if a newer header than h may be among the unmapped blocks. A replay up to h would then
