@@ -171,21 +171,24 @@ func (c *Cluster) Up() *Cluster {
 	return c
 }
 
-// WaitForVoters waits until every node holds a lease and is a voter.
+// WaitForVoters waits until every node holds a lease and is a voter, and its storage worker has received
+// that lease. Before that, the node answers logins with "service unavailable", and a change to a target
+// does not wait for it.
 func (c *Cluster) WaitForVoters() {
 	c.t.Helper()
-	c.Wait("every node online and voting", 60*time.Second, func() (bool, string) {
+	c.Wait("every node online, voting and serving", 60*time.Second, func() (bool, string) {
 		s, err := c.Nodes[0].Status()
 		if err != nil {
 			return false, err.Error()
 		}
 		on := 0
 		for _, n := range s.Nodes {
-			if n.State == api.NodeOnline && (n.Vote == "voter" || n.Vote == "leader") {
+			w, stores := n.Workers["storage"]
+			if n.State == api.NodeOnline && (n.Vote == "voter" || n.Vote == "leader") && (!stores || w.State == "serving") {
 				on++
 			}
 		}
-		return on == len(c.Nodes), fmt.Sprintf("%d of %d", on, len(c.Nodes))
+		return on == len(c.Nodes), fmt.Sprintf("%d of %d: %s", on, len(c.Nodes), JSON(s.Nodes))
 	})
 }
 
