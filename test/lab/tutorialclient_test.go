@@ -176,7 +176,7 @@ Logging in to [iface: default, ` + portal
 	expect(t, g, "mount -a; sha256sum < /mnt/data/file; umount /mnt/data", 0, sum)
 	expect(t, g, node+"-u", 0, loggedOut)
 	for _, secret := range []string{"123456", "clyde-of-twelve"} {
-		if strings.Contains(s.Logs(), secret) {
+		if s.HasLoggedSecret(secret) {
 			t.Errorf("the secret %s is in the cluster's logs", secret)
 		}
 	}

@@ -14,6 +14,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -675,6 +676,12 @@ func (n *Node) Logs() string {
 		b.Write(t)
 	}
 	return b.String()
+}
+
+// HasLoggedSecret reports whether the logs contain a secret. The tutorials' secrets are short numbers,
+// so it ignores a match that is part of a longer number, such as the fraction of a timestamp.
+func (n *Node) HasLoggedSecret(secret string) bool {
+	return regexp.MustCompile(`[^0-9.]` + regexp.QuoteMeta(secret) + `[^0-9]`).MatchString(n.Logs())
 }
 
 // JSON formats a document for a failure message.

@@ -142,7 +142,7 @@ func TestTutorial(t *testing.T) {
 		t.Errorf("the user's file: %v", err)
 	}
 	// No secret may appear in a log or a dump.
-	if l := c.Nodes[0].Logs(); strings.Contains(l, "123456") || strings.Contains(l, "654321") {
+	if n := c.Nodes[0]; n.HasLoggedSecret("123456") || n.HasLoggedSecret("654321") {
 		t.Error("a secret is in the logs")
 	}
 }
