@@ -18,13 +18,28 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/blockhouse-san/blockhouse/test/lab/internal/agent"
+	"github.com/blockhouse-san/blockhouse/test/lab/internal/vdsoclock"
 )
 
 func main() {
 	if err := serve(agent.Port); err != nil {
-		fmt.Fprintln(os.Stderr, "labagent:", err)
-		os.Exit(1)
+		fatal(err)
 	}
+}
+
+func fatal(err error) {
+	fmt.Fprintln(os.Stderr, "labagent:", err)
+	os.Exit(1)
+}
+
+// keepClock installs the fast clock on a kernel that needs it, and then keeps it correct.
+func keepClock() error {
+	clock, err := vdsoclock.Install()
+	for clock != nil && err == nil {
+		time.Sleep(agent.TickInterval)
+		err = clock.Adjust()
+	}
+	return err
 }
 
 type server struct {
@@ -56,6 +71,11 @@ func serve(name string) error {
 	if err := s.startTicks(); err != nil {
 		return fmt.Errorf("start the timer: %w", err)
 	}
+	go func() {
+		if err := keepClock(); err != nil {
+			fatal(fmt.Errorf("the clock in the vDSO: %w", err))
+		}
+	}()
 	in := bufio.NewScanner(port)
 	in.Buffer(nil, 1<<20)
 	for in.Scan() {
