@@ -23,13 +23,15 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// The new clock runs a little too slowly, so that Adjust only has to move it forward. It is set a
-// little ahead of the kernel's clock, so that a deadline has passed when the kernel's timer expires.
 const (
-	slowBy = 1000 // one part in this many
-	lead   = time.Millisecond
-	// maxLead can only be exceeded if the counter changes its rate.
-	maxLead = 100 * time.Millisecond
+	// calibration is long enough to make the clock lose only about 20 microseconds in a second.
+	// Adjust returns that time in one step, and a larger step would end a sleep noticeably early.
+	calibration = 2 * time.Second
+	// lead keeps the clock ahead of the kernel's, so that an absolute deadline has passed when the
+	// kernel's timer for it expires.
+	lead = time.Millisecond
+	// maxLead is exceeded if the host is suspended or slows its clock, or if the counter changes its rate.
+	maxLead = time.Second
 )
 
 // systemCall is the whole clock_gettime of user-mode Linux.
@@ -68,7 +70,7 @@ const (
 	codeAt   = offsetAt - 8 - 64
 )
 
-// Clock is the installed clock. It loses a thousandth of the time since the last call of Adjust.
+// Clock is the installed clock. It runs slightly too slowly, so Adjust only has to move it forward.
 type Clock struct {
 	memory *os.File
 	page   int64 // page is the physical address of the vDSO.
@@ -76,8 +78,8 @@ type Clock struct {
 	offset int64
 }
 
-// Install measures the rate of the counter for half a second, and then switches all processes to
-// the new clock. It returns nil and no error if the kernel is not user-mode Linux.
+// Install measures the rate of the counter, and then switches all processes to the new clock. It works
+// once for each boot. It returns nil and no error if the kernel is not user-mode Linux.
 func Install() (*Clock, error) {
 	if info, err := os.ReadFile("/proc/cpuinfo"); err != nil || !bytes.Contains(info, []byte("User Mode Linux")) {
 		return nil, err
@@ -91,13 +93,9 @@ func Install() (*Clock, error) {
 		return nil, err
 	}
 	first := bestSample()
-	time.Sleep(500 * time.Millisecond)
+	time.Sleep(calibration)
 	last := bestSample()
-	elapsed := uint64(last.kernel - first.kernel)
-	elapsed -= elapsed / slowBy
-	scale, _ := bits.Div64(elapsed>>32, elapsed<<32, last.after-first.before)
-
-	c := &Clock{memory: memory, page: page, scale: scale}
+	c := &Clock{memory: memory, page: page, scale: scaleBetween(first, last)}
 	c.offset = last.kernel + lead.Nanoseconds() - c.scaled(last.after)
 	code := slices.Concat(fromCounter, systemCall)
 	code = binary.LittleEndian.AppendUint64(code, c.scale)
@@ -113,11 +111,11 @@ func Install() (*Clock, error) {
 	return c, nil
 }
 
-// Adjust makes up for the time that the clock has lost. After an error, the clock is wrong for good.
+// Adjust makes up for the time that the clock has lost. After an error, the clock is permanently wrong.
 func (c *Clock) Adjust() error {
 	s := takeSample()
 	if ahead := time.Duration(c.scaled(s.before) + c.offset - s.kernel); ahead > maxLead {
-		return fmt.Errorf("the host's time stamp counter has gained %v on its clock", ahead)
+		return fmt.Errorf("the time stamp counter is %v ahead; the host was suspended, or has slowed its clock", ahead)
 	}
 	c.offset = max(c.offset, s.kernel+lead.Nanoseconds()-c.scaled(s.after))
 	return c.write(offsetAt, binary.LittleEndian.AppendUint64(nil, uint64(c.offset)))
@@ -184,6 +182,13 @@ func takeSample() sample {
 	before := counter()
 	_ = unix.ClockGettime(unix.CLOCK_MONOTONIC, &now) // a real system call, which cannot fail for this clock
 	return sample{before: before, after: counter(), kernel: now.Nano()}
+}
+
+// scaleBetween returns the nanoseconds per count, times 2^32. It errs toward a smaller value.
+func scaleBetween(first, last sample) uint64 {
+	elapsed := uint64(last.kernel - first.kernel)
+	scale, _ := bits.Div64(elapsed>>32, elapsed<<32, last.after-first.before)
+	return scale
 }
 
 // bestSample returns a sample during which the guest was most likely not interrupted.
