@@ -43,7 +43,7 @@ func TestAdjust(t *testing.T) {
 			t.Fatal(err)
 		}
 		// Adjust has set the clock between the two samples.
-		if c.scaled(after.after)+stored < before.kernel || c.scaled(before.before)+stored > after.kernel+lead.Nanoseconds() {
+		if c.scaled(after.after)+stored < before.kernel || c.scaled(before.before)+stored > after.kernel {
 			t.Errorf("the clock is %v ahead", time.Duration(c.scaled(after.after)+stored-after.kernel))
 		}
 	})

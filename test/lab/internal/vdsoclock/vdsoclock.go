@@ -25,11 +25,8 @@ import (
 
 const (
 	// calibration is long enough to make the clock lose only about 20 microseconds in a second.
-	// Adjust returns that time in one step, and a larger step would end a sleep noticeably early.
+	// Adjust adds the lost time in one step, and a larger step would end a sleep noticeably early.
 	calibration = 2 * time.Second
-	// lead keeps the clock ahead of the kernel's, so that an absolute deadline has passed when the
-	// kernel's timer for it expires.
-	lead = time.Millisecond
 	// maxLead is exceeded if the host is suspended or slows its clock, or if the counter changes its rate.
 	maxLead = time.Second
 )
@@ -96,7 +93,7 @@ func Install() (*Clock, error) {
 	time.Sleep(calibration)
 	last := bestSample()
 	c := &Clock{memory: memory, page: page, scale: scaleBetween(first, last)}
-	c.offset = last.kernel + lead.Nanoseconds() - c.scaled(last.after)
+	c.offset = last.kernel - c.scaled(last.after)
 	code := slices.Concat(fromCounter, systemCall)
 	code = binary.LittleEndian.AppendUint64(code, c.scale)
 	code = binary.LittleEndian.AppendUint64(code, uint64(c.offset))
@@ -117,7 +114,7 @@ func (c *Clock) Adjust() error {
 	if ahead := time.Duration(c.scaled(s.before) + c.offset - s.kernel); ahead > maxLead {
 		return fmt.Errorf("the time stamp counter is %v ahead; the host was suspended, or has slowed its clock", ahead)
 	}
-	c.offset = max(c.offset, s.kernel+lead.Nanoseconds()-c.scaled(s.after))
+	c.offset = max(c.offset, s.kernel-c.scaled(s.after))
 	return c.write(offsetAt, binary.LittleEndian.AppendUint64(nil, uint64(c.offset)))
 }
 
